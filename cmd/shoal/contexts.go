@@ -13,23 +13,42 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/bearer"
 	"shoal.dev/shoal/cmd/shoal/internal/console"
+	"shoal.dev/shoal/cmd/shoal/internal/machines"
 )
 
-// listSwarms returns the daemon of each context, the current one first.
-func listSwarms(dc *command.DockerCli) ([]console.Swarm, error) {
+func describeContexts(dc *command.DockerCli) console.Contexts {
+	return console.Contexts{
+		List: func() ([]console.Swarm, error) { return listSwarms(dc) },
+		Current: func() console.Swarm {
+			return console.Swarm{Name: dc.CurrentContext(), Host: dc.DockerEndpoint().Host, Dial: dc.Client().Dialer()}
+		},
+		// On a server, a missing socket means that the daemon is down.
+		IsMissing: func() bool {
+			isDefault := dc.CurrentContext() == command.DefaultContextName && dc.DockerEndpoint().Host == defaultHost
+			return isDefault && !hasLocalSocket() && !machines.IsNodesClient()
+		},
+	}
+}
+
+func hasLocalSocket() bool {
+	_, err := os.Stat(strings.TrimPrefix(defaultHost, "unix://"))
+	return err == nil
+}
+
+// listSwarms returns the daemon of each context.
+func listSwarms(dc *command.DockerCli) (all []console.Swarm, _ error) {
 	contexts, err := dc.ContextStore().List()
 	if err != nil {
 		return nil, err
 	}
 
-	all := []console.Swarm{{Name: dc.CurrentContext(), Host: dc.DockerEndpoint().Host, Dial: dc.Client().Dialer()}}
 	for _, c := range contexts {
 		endpoint, err := docker.EndpointFromContext(c)
-		if c.Name == command.DefaultContextName { // it counts only on a machine with a daemon
+		isDefault := c.Name == command.DefaultContextName
+		if isDefault {
 			endpoint.Host = defaultHost
-			_, err = os.Stat(strings.TrimPrefix(defaultHost, "unix://"))
 		}
-		if err != nil || c.Name == dc.CurrentContext() {
+		if err != nil || (isDefault && !hasLocalSocket()) { // the default counts only on a machine with a daemon
 			continue
 		}
 
@@ -41,7 +60,12 @@ func listSwarms(dc *command.DockerCli) ([]console.Swarm, error) {
 			}
 			return api.Dialer()(ctx)
 		}
-		all = append(all, console.Swarm{Name: c.Name, Host: endpoint.Host, Dial: dial})
+		all = append(all, console.Swarm{
+			Name:     c.Name,
+			Host:     endpoint.Host,
+			Provider: machines.ReadCloudAccount(dc.ContextStore(), c.Name).Provider,
+			Dial:     dial,
+		})
 	}
 
 	return all, nil

@@ -45,7 +45,7 @@ const (
 		service autoscale, service explain, service inspect, service logs, service ls, service ps, service schedule,
 		stack following, policy ls, policy inspect, ports, status, compose ps, compose logs, compose config,
 		stack config, stack diff, stack history, stack logs, stack ls, stack plan, stack ps, stack services,
-		registry ls, edge cert ls, token ls, console ca, compose pull,
+		cloud ls, registry ls, edge cert ls, token ls, console ca, compose pull,
 		compose top, compose port, compose images, compose version`
 	// These change one host, or the client's own files.
 	oneHostCommands = `builder *, checkpoint *, container *, context *, image *, manifest *, plugin *,
@@ -55,7 +55,7 @@ const (
 		network connect, network disconnect, volume create, volume prune, volume rm, system dial-stdio, setup,
 		uninstall, swarm unlock, stack follow-child, debug, port-forward`
 	// These need machines, so the lab tries their dry runs.
-	machineCommands = `up, upgrade, takeover, node reboot, backup prune, stack restore`
+	machineCommands = `up, upgrade, takeover, cloud *, node reboot, backup prune, stack restore`
 )
 
 func listHas(list, path string) bool {

@@ -19,7 +19,7 @@ import (
 // names the others, which are Docker's.
 var helpGroups = []struct{ title, names string }{
 	{"Your application", "deploy status compose env console edge backup alert debug port-forward"},
-	{"Machines", "up node doctor upgrade takeover setup uninstall"},
+	{"Machines", "up cloud node doctor upgrade takeover setup uninstall"},
 	{"The swarm", "stack service secret config volume network ports top dns registry token policy swarm"},
 	{"Help", "docs"},
 }

@@ -18,7 +18,7 @@ import (
 const hubKey = "https://index.docker.io/v1/"
 
 // configWriters lists the commands that save the client's configuration, which must not take in Docker's logins.
-var configWriters = []string{"context", "login", "logout", "up"}
+var configWriters = []string{"cloud", "context", "login", "logout", "up"}
 
 // borrowDockerLogins lets cmd use the logins of `docker login`, which is what registries' guides and CI jobs run. A
 // login in Shoal's own configuration wins. DOCKER_CONFIG and --config name the only configuration.

@@ -43,7 +43,7 @@ func (r *Retirement) waitForImages(ctx context.Context) error {
 
 			if others < wanted {
 				return fmt.Errorf("other nodes have %d of %d copies of %s\n"+
-					"see 'shoal image ls --swarm', or add --force", others, wanted, img.DisplayName())
+					"see 'shoal image ls --swarm'%s", others, wanted, img.DisplayName(), r.suggestForce())
 			}
 		}
 		return err

@@ -32,6 +32,8 @@ type Retirement struct {
 	// run elsewhere, and images are not waited for.
 	Timeout time.Duration
 	Force   bool
+	// HasNoForceFlag keeps errors from recommending --force.
+	HasNoForceFlag bool
 
 	holdsImages bool
 }
@@ -47,6 +49,7 @@ const (
 	MoveTasks  = "move tasks"
 	MoveImages = "move images"
 	Leave      = "leave"
+	Remove     = "remove"
 )
 
 // Steps returns the steps that the node needs, in order. Each has a deadline.
@@ -71,7 +74,7 @@ func (r *Retirement) Steps() (steps []Step) {
 	if !isDown(r.Node) {
 		add(Leave, r.leave)
 	}
-	add("remove", r.remove)
+	add(Remove, r.remove)
 
 	return steps
 }
@@ -166,8 +169,15 @@ func (r *Retirement) describeTask(ctx context.Context, t swarm.Task) error {
 		return fmt.Errorf("a task of %s has not stopped; see: shoal service ps %[1]s", service)
 	}
 
-	return fmt.Errorf("%s.%d does not run elsewhere: %s\nsee 'shoal service explain %[1]s', or add --force",
-		service, t.Slot, cmp.Or(t.Status.Err, string(t.Status.State)))
+	return fmt.Errorf("%s.%d does not run elsewhere: %s\nsee 'shoal service explain %[1]s'%[4]s",
+		service, t.Slot, cmp.Or(t.Status.Err, string(t.Status.State)), r.suggestForce())
+}
+
+func (r *Retirement) suggestForce() string {
+	if r.HasNoForceFlag {
+		return ""
+	}
+	return ", or add --force"
 }
 
 // leave asks the node to leave until the managers see it go. It refuses while it still acts as a manager, and leaving

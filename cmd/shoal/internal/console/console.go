@@ -13,6 +13,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli"
@@ -28,16 +29,28 @@ import (
 // Swarm is the daemon of a context.
 type Swarm struct {
 	Name, Host string
-	Dial       func(context.Context) (net.Conn, error)
+	// Provider names the cloud, if `shoal cloud` has made the context.
+	Provider string
+	Dial     func(context.Context) (net.Conn, error) `json:"-"`
+}
+
+// Contexts gives access to the user's contexts.
+type Contexts struct {
+	// List returns the contexts that exist now.
+	List func() ([]Swarm, error)
+	// Current returns the daemon that commands go to. IsMissing reports whether the user has yet to choose any.
+	Current   func() Swarm
+	IsMissing func() bool
 }
 
 type options struct {
 	port   uint16
 	noOpen bool
+	manage bool
 }
 
-// AddCommands adds `console` and `token` to root. listSwarms must return the current context first.
-func AddCommands(root *cobra.Command, dockerCLI command.Cli, listSwarms func() ([]Swarm, error)) {
+// AddCommands adds `console` and `token` to root.
+func AddCommands(root *cobra.Command, dockerCLI command.Cli, contexts Contexts) {
 	var opts options
 	cmd := &cobra.Command{
 		Use:   "console [OPTIONS]",
@@ -45,34 +58,55 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli, listSwarms func() (
 		Long: `Open the web console of the current context in a browser. The console's Swarms
 page links to your other contexts.
 
+With --manage, or if you have no swarm yet, it opens a page on which you can
+create, resize and delete swarms in a cloud account, and connect to others.
+
 The console listens on 127.0.0.1 until you stop the command. The link that the
 command prints works only once.`,
 		Args:                  cli.NoArgs,
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			// The API client has the best advice for a daemon that cannot be reached.
-			if _, err := dockerCLI.Client().Ping(cmd.Context(), client.PingOptions{}); err != nil {
-				return err
-			}
+			ctx, cancel := context.WithCancel(cmd.Context())
+			defer cancel()
 
-			swarms, err := listSwarms()
-			if err != nil {
-				return err
+			if opts.manage || contexts.IsMissing() {
+				return runManagement(ctx, dockerCLI, contexts, opts)
 			}
-			return runConsole(cmd.Context(), dockerCLI, swarms, opts)
+			return runConsole(ctx, dockerCLI, contexts, opts)
 		},
 	}
 
 	cmd.Flags().Uint16Var(&opts.port, "port", 0, "Local port for the current context (default: any free port)")
 	cmd.Flags().BoolVar(&opts.noOpen, "no-open", false, "Print the link without opening a browser")
+	cmd.Flags().BoolVar(&opts.manage, "manage", false, "Open the page that creates, resizes and deletes swarms")
 	cmd.AddCommand(team.Commands(dockerCLI)...)
 	root.AddCommand(cmd, team.NewTokenCommand(dockerCLI))
 }
 
-func runConsole(ctx context.Context, streams command.Streams, swarms []Swarm, opts options) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+func runManagement(ctx context.Context, streams command.Streams, contexts Contexts, opts options) error {
+	m, err := startManagementSite(ctx, contexts.List, runOwnProgram, opts.port)
+	if err != nil {
+		return err
+	}
 
+	fmt.Fprintln(streams.Err(), "The page for your swarms runs until Ctrl-C. This link works once:")
+	return offerLinks(ctx, streams, m.site.newLink, opts)
+}
+
+func runConsole(ctx context.Context, dockerCLI command.Cli, contexts Contexts, opts options) error {
+	// The API client has the best advice for a daemon that cannot be reached.
+	if _, err := dockerCLI.Client().Ping(ctx, client.PingOptions{}); err != nil {
+		return err
+	}
+
+	swarms, err := contexts.List()
+	if err != nil {
+		return err
+	}
+
+	current := contexts.Current()
+	swarms = slices.DeleteFunc(swarms, func(s Swarm) bool { return s.Name == current.Name })
+	swarms = slices.Insert(swarms, 0, current)
 	h, err := startHub(ctx, swarms, opts.port)
 	if err != nil {
 		return err
@@ -82,8 +116,13 @@ func runConsole(ctx context.Context, streams command.Streams, swarms []Swarm, op
 		return err
 	}
 
-	link := h.newLink()
-	fmt.Fprintf(streams.Err(), "The console of context %s runs until Ctrl-C. This link works once:\n", swarms[0].Name)
+	fmt.Fprintf(dockerCLI.Err(), "The console of context %s runs until Ctrl-C. This link works once:\n", current.Name)
+	return offerLinks(ctx, dockerCLI, h.newLink, opts)
+}
+
+// offerLinks prints and opens a link, and prints another for each line of input, until ctx is done.
+func offerLinks(ctx context.Context, streams command.Streams, newLink func() string, opts options) error {
+	link := newLink()
 	fmt.Fprintln(streams.Out(), link)
 
 	if remote := commandForOwnMachine(os.Getenv); remote != "" {
@@ -100,7 +139,7 @@ func runConsole(ctx context.Context, streams command.Streams, swarms []Swarm, op
 		fmt.Fprintln(streams.Err(), "Press Enter for a new link.")
 		go func() { // a read from a terminal cannot be canceled; it ends with the process
 			for lines := bufio.NewScanner(streams.In()); lines.Scan(); {
-				fmt.Fprintln(streams.Out(), h.newLink())
+				fmt.Fprintln(streams.Out(), newLink())
 			}
 		}()
 	}

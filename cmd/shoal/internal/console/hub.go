@@ -52,7 +52,7 @@ func startHub(ctx context.Context, swarms []Swarm, port uint16) (h *hub, err err
 		return nil, err
 	}
 
-	h.site.mux.HandleFunc("GET /{$}", serveHubPage)
+	h.site.mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) { servePage(w, hubPage) })
 	h.site.mux.HandleFunc("POST /api/link", h.serveLink)
 	return h, nil
 }
@@ -60,13 +60,14 @@ func startHub(ctx context.Context, swarms []Swarm, port uint16) (h *hub, err err
 // newLink returns a link that signs a browser in once, and opens the current context.
 func (h *hub) newLink() string { return h.site.newLink() }
 
-func serveHubPage(w http.ResponseWriter, _ *http.Request) {
+// servePage serves one of the client's own pages.
+func servePage(w http.ResponseWriter, page string) {
 	nonce := rand.Text()
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("Content-Security-Policy",
-		"default-src 'none'; script-src 'nonce-"+nonce+"'; connect-src 'self'; frame-ancestors 'none'")
-	_, _ = io.WriteString(w, strings.Replace(hubPage, "NONCE", nonce, 1))
+	w.Header().Set("Content-Security-Policy", "default-src 'none'; script-src 'nonce-"+nonce+"'; "+
+		"style-src 'nonce-"+nonce+"'; connect-src 'self'; frame-ancestors 'none'")
+	_, _ = io.WriteString(w, strings.ReplaceAll(page, "NONCE", nonce))
 }
 
 // serveLink responds with a new link to the named context or, without a name, to the current one.

@@ -20,8 +20,8 @@ type options struct {
 	exact bool
 }
 
-// changingCommands lists the commands that change the swarm. `up` and `upgrade`, which work on machines, have a
-// --dry-run of their own. A test of package main requires every other command to be classed.
+// changingCommands lists the commands that change the swarm. `up`, `upgrade` and `cloud`, which work on machines,
+// have a --dry-run of their own. A test of package main requires every other command to be classed.
 var changingCommands = []struct {
 	group, names string
 	options      options

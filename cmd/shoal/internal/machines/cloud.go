@@ -3,11 +3,26 @@ package machines
 import (
 	"context"
 	"fmt"
+	"maps"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/internal/setup"
 )
+
+// labelInstance is the engine label with the ID that a machine has in its cloud. dist/aws.yaml sets it too.
+const labelInstance = "shoal.instance"
+
+// engineLabels returns the labels that `up` gives the machine.
+func (m *machine) engineLabels() map[string]string {
+	if m.serverID == "" {
+		return zoneLabels(m.zone)
+	}
+
+	labels := map[string]string{labelInstance: m.serverID}
+	maps.Copy(labels, zoneLabels(m.zone))
+	return labels
+}
 
 // followCloudRole gives a machine of an Auto Scaling group the role of its group, which its IAM role is made for.
 func (m *machine) followCloudRole() error {

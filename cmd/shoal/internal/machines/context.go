@@ -85,16 +85,21 @@ func (u *upRun) switchContext(t target) error {
 	}
 
 	name, err := ensureContext(u.cli.ContextStore(), cmp.Or(name, strings.ReplaceAll(t.host, ":", "-")), t.url())
-	if err == nil {
-		u.cli.ConfigFile().CurrentContext = name
-		err = u.cli.ConfigFile().Save()
-	}
 	if err != nil {
 		return fmt.Errorf("saving the context: %w", err)
 	}
+	return useContext(u.cli, name)
+}
 
-	fmt.Fprintf(u.cli.Out(), "Your commands now go there (context %q). Try: shoal node ls\n", name)
-	bearer.WarnOfOverride(u.cli)
+// useContext makes a context the current one, and says so.
+func useContext(cli command.Cli, name string) error {
+	cli.ConfigFile().CurrentContext = name
+	if err := cli.ConfigFile().Save(); err != nil {
+		return fmt.Errorf("saving the context: %w", err)
+	}
+
+	fmt.Fprintf(cli.Out(), "Your commands now go there (context %q). Try: shoal node ls\n", name)
+	bearer.WarnOfOverride(cli)
 	return nil
 }
 

@@ -168,7 +168,7 @@ func (m *downloadMeter) end() {
 // adviseOnClient says how to replace this client if the release is newer, since `up` would go on installing the
 // client's own version. It does nothing for a nil download.
 func (d *download) adviseOnClient(out io.Writer) {
-	if d == nil || !isDowngrade(d.source.version, release.Version()) || isNodesClient() {
+	if d == nil || !isDowngrade(d.source.version, release.Version()) || IsNodesClient() {
 		return
 	}
 
@@ -183,8 +183,8 @@ func (d *download) adviseOnClient(out io.Writer) {
 		d.publisher.Site, d.source.version)
 }
 
-// isNodesClient reports whether this client came with a daemon, and so is replaced together with that.
-func isNodesClient() bool {
+// IsNodesClient reports whether this client came with a daemon, and so is replaced together with that.
+func IsNodesClient() bool {
 	dir, err := clientDir()
 	if err == nil {
 		_, err = os.Stat(filepath.Join(dir, "shoald"))

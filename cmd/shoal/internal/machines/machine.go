@@ -36,6 +36,7 @@ type machine struct {
 	facts      setup.Facts
 	membership swarm.Info
 	cloudRole  swarm.NodeRole // empty unless it is in an Auto Scaling group
+	serverID   string         // empty unless `shoal cloud` has bought it
 
 	joinsAs swarm.NodeRole // empty if it was in the swarm already
 	force   bool           // failed checks are only warnings
@@ -173,7 +174,7 @@ func (m *machine) needsInstall(version string) bool { return m.isBare() && m.fac
 func (m *machine) install(ctx context.Context, src *source) (err error) {
 	m.facts.Problems = nil
 	r := setup.Request{
-		Labels:   zoneLabels(m.zone),
+		Labels:   m.engineLabels(),
 		Settings: m.settings(),
 		Timeout:  defaultStartTimeout,
 		Force:    m.force,

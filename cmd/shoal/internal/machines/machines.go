@@ -1,5 +1,5 @@
-// Package machines adds the commands that look after a swarm's machines: `up`, `setup`, `upgrade`, `uninstall`,
-// `node reboot` and `node retire`.
+// Package machines adds the commands that look after a swarm's machines: `up`, `cloud`, `setup`, `upgrade`,
+// `uninstall`, `node reboot` and `node retire`.
 //
 // It decides which machine does what, and when; cmd/internal/setup does the work on each. The commands keep no state: every
 // step checks before it acts, so running an interrupted command again resumes it.
@@ -39,7 +39,8 @@ const (
 )
 
 // AddCommands adds the package's commands under root.
-func AddCommands(root *cobra.Command, cli command.Cli) {
+func AddCommands(root *cobra.Command, cli command.Cli, overSSH SSHOption) {
+	root.AddCommand(newCloudCommand(cli, overSSH))
 	root.AddCommand(newUpCommand(cli), newSetupCommand(cli), newUpgradeCommand(cli), newUninstallCommand(cli))
 	for _, c := range root.Commands() {
 		if c.Name() == "node" {

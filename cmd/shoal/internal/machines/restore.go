@@ -6,19 +6,19 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/docker/cli/cli/command"
+
 	"shoal.dev/shoal/cmd/shoal/internal/restore"
 	"shoal.dev/shoal/internal/cluster"
 )
 
-func (u *upRun) readRestoreOptions() error {
-	if err := u.restore.ReadOptions(u.cli); err != nil || !u.restore.IsWanted() {
+func readRestoreOptions(r *restore.Run, cli command.Cli) error {
+	if err := r.ReadOptions(cli); err != nil || !r.IsWanted() {
 		return err
 	}
-	if u.restore.Request.Password == "" {
+	if r.Request.Password == "" {
 		return errors.New("--restore needs the backup repository's password: add --password-file FILE")
 	}
-
-	u.isNew = true // the current context's swarm is lost, or must be left alone
 	return nil
 }
 

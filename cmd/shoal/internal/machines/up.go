@@ -43,6 +43,8 @@ type upRun struct {
 	restore restore.Run
 
 	asDocker bool
+	// isForCloud means that `shoal cloud` has chosen the machines. It keeps the contexts and reports the result itself.
+	isForCloud bool
 
 	source   *source
 	machines []*machine
@@ -93,17 +95,24 @@ repository.`,
 }
 
 func (u *upRun) run(ctx context.Context, args []string) error {
-	if err := u.readRestoreOptions(); err != nil {
+	if err := readRestoreOptions(&u.restore, u.cli); err != nil {
 		return err
 	}
+
+	u.isNew = u.isNew || u.restore.IsWanted() // the current context's swarm is lost, or must be left alone
 	if err := u.parse(args); err != nil {
 		return err
 	}
+	return u.bringUp(ctx)
+}
+
+// bringUp puts the machines into one swarm.
+func (u *upRun) bringUp(ctx context.Context) error {
 	defer u.forEach(func(m *machine) error { m.close(); return nil })
 
 	for _, step := range []func(context.Context) error{u.connect, u.lock, u.inspect, u.checkAsDocker} {
 		if err := step(ctx); err != nil {
-			return new(progress).explain(ctx, err, nothingChanged)
+			return u.explain(ctx, new(progress), err, nothingChanged)
 		}
 	}
 
@@ -117,7 +126,7 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 	}
 
 	if err := u.plan(ctx); err != nil {
-		return new(progress).explain(ctx, err, next)
+		return u.explain(ctx, new(progress), err, next)
 	}
 
 	if u.dryRun {
@@ -128,7 +137,7 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 	steps := []func(context.Context) error{u.install, u.formSwarm, u.finish, u.settleEncryption, u.checkTunnels}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
-			return u.progress().explain(ctx, err, runAgain)
+			return u.explain(ctx, u.progress(), err, runAgain)
 		}
 	}
 
@@ -136,6 +145,14 @@ func (u *upRun) run(ctx context.Context, args []string) error {
 		return u.restore.Watch(ctx, managerCli{u.cli, u.swarm.api})
 	}
 	return nil
+}
+
+// explain is like [progress.explain]. `shoal cloud` has bought servers by now, and so gives advice of its own.
+func (u *upRun) explain(ctx context.Context, p *progress, err error, next string) error {
+	if u.isForCloud {
+		return err
+	}
+	return p.explain(ctx, err, next)
 }
 
 func (u *upRun) parse(args []string) error {
@@ -280,7 +297,8 @@ func (u *upRun) findSwarms(ctx context.Context) (named, current *swarmView, err 
 		}
 	}
 
-	if u.isNew || named != nil && !slices.ContainsFunc(u.machines, (*machine).isBare) {
+	areAllMembers := named != nil && !slices.ContainsFunc(u.machines, (*machine).isBare)
+	if u.isNew || u.isForCloud || areAllMembers {
 		return named, nil, nil
 	}
 
@@ -411,6 +429,10 @@ func (u *upRun) waitReady(ctx context.Context, m *machine) error {
 
 // finish describes the swarm and makes it the current context's.
 func (u *upRun) finish(context.Context) error {
+	if u.isForCloud {
+		return nil
+	}
+
 	u.reportAsDocker()
 
 	out := u.cli.Out()

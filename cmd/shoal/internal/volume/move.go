@@ -77,7 +77,11 @@ func runMove(ctx context.Context, dockerCLI command.Cli, path string, req cluste
 	if err != nil {
 		return err
 	}
+	return watchMove(ctx, dockerCLI, id)
+}
 
+// watchMove prints the steps of a move until its end.
+func watchMove(ctx context.Context, dockerCLI command.Cli, id string) error {
 	w := &moveWatcher{cli: dockerCLI, id: id}
 	return watchVolumes(ctx, dockerCLI, "", "move", func(all []cluster.VolumeStatus) (bool, error) {
 		return w.report(ctx, all)

@@ -19,8 +19,11 @@ func CheckDrainVacates(ctx context.Context, dockerCLI command.Cli, nodeID string
 		return CheckVacated(ctx, dockerCLI, nodeID) // it knows which errors do not count
 	}
 
-	wouldMove := func(v cluster.VolumeStatus) bool { return !v.Lost && len(v.UsedBy) > 0 && !cluster.IsAnchor(v.Name) }
-	return checkHoldsNoData(slices.DeleteFunc(all, wouldMove), nodeID)
+	return checkHoldsNoData(slices.DeleteFunc(all, movesInDrain), nodeID)
+}
+
+func movesInDrain(v cluster.VolumeStatus) bool {
+	return !v.Lost && len(v.UsedBy) > 0 && !cluster.IsAnchor(v.Name)
 }
 
 // warnOfAnchors names the tasks that cannot leave a drained node, because they use its folders.

@@ -1,0 +1,132 @@
+package machines
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/context/docker"
+	"github.com/docker/cli/cli/context/store"
+
+	"shoal.dev/shoal/cmd/internal/cloud"
+)
+
+// The fields of a context that say in which account its swarm is. They hold no credentials.
+const (
+	fieldProvider = "ShoalCloudProvider"
+	fieldRegion   = "ShoalCloudRegion"
+	fieldProfile  = "ShoalCloudProfile"
+)
+
+// ReadCloudAccount returns the zero value unless `shoal cloud` has made a context of this name.
+func ReadCloudAccount(contexts store.Store, name string) cloud.Account {
+	meta, err := contexts.GetMetadata(name)
+	if err != nil {
+		return cloud.Account{}
+	}
+
+	details, _ := command.GetDockerContext(meta) // without details, it is not from `shoal cloud`
+	read := func(field string) string {
+		value, _ := details.AdditionalFields[field].(string)
+		return value
+	}
+	return cloud.Account{Provider: read(fieldProvider), Region: read(fieldRegion), Profile: read(fieldProfile)}
+}
+
+// ownsContext reports whether the context of the swarm's name is missing, or was made for this account.
+func (r *cloudRun) ownsContext() bool {
+	_, err := r.cli.ContextStore().GetMetadata(r.name)
+	return errdefs.IsNotFound(err) || r.stored == r.account
+}
+
+// checkContextIsFree keeps a new swarm from taking the context of another swarm. A restore takes that of the lost one.
+func (r *cloudRun) checkContextIsFree(ctx context.Context, provider cloud.Provider) error {
+	host, err := contextHost(r.cli.ContextStore(), r.name)
+	if errdefs.IsNotFound(err) || r.restore.IsDrill() {
+		return nil
+	}
+
+	taken := fmt.Errorf("context %q exists and points to %s:\nchoose another name, or first run: "+
+		"shoal context rm --force %[1]s", r.name, host)
+	switch {
+	case err != nil:
+		return err
+	case !r.ownsContext():
+		return taken
+	case r.restore.IsWanted():
+		return nil
+	}
+
+	// The credentials may be those of another account, or of another project.
+	inventory, err := provider.Inspect(ctx, r.name)
+	if err != nil || inventory.Exists {
+		return err
+	}
+	return taken
+}
+
+// SaveContext implements [cloud.Swarm].
+func (r *cloudRun) SaveContext(manager cloud.Server, leaving ...cloud.Server) error {
+	contexts, url := r.cli.ContextStore(), newServerTarget(manager).url()
+	all, err := contexts.List()
+	if err != nil {
+		return err
+	}
+
+	for _, meta := range all {
+		endpoint, err := docker.EndpointFromContext(meta)
+		leadsTo := func(s cloud.Server) bool { return newServerTarget(s).url() == endpoint.Host }
+		if err != nil || meta.Name == command.DefaultContextName || !slices.ContainsFunc(leaving, leadsTo) {
+			continue
+		}
+
+		endpoint.Host = url
+		meta.Endpoints[docker.DockerEndpoint] = endpoint
+		if err := contexts.CreateOrUpdate(meta); err != nil {
+			return fmt.Errorf("saving the context %s: %w", meta.Name, err)
+		}
+	}
+
+	if !r.ownsContext() {
+		return nil
+	}
+	return r.saveOwnContext(url)
+}
+
+func (r *cloudRun) saveOwnContext(url string) error {
+	if r.account.Provider == cloud.AWS { // later commands must find the stack, whatever the defaults are by then
+		r.account.Region = r.operator.Report().Location
+		r.account.Profile = cmp.Or(r.account.Profile, os.Getenv("AWS_PROFILE"))
+	}
+
+	r.stored = r.account
+	fields := map[string]any{
+		fieldProvider: r.account.Provider,
+		fieldRegion:   r.account.Region,
+		fieldProfile:  r.account.Profile,
+	}
+	return r.cli.ContextStore().CreateOrUpdate(store.Metadata{
+		Name:      r.name,
+		Metadata:  command.DockerContext{Description: "Created by shoal cloud", AdditionalFields: fields},
+		Endpoints: map[string]any{docker.DockerEndpoint: docker.EndpointMeta{Host: url}},
+	})
+}
+
+// RemoveContext implements [cloud.Swarm].
+func (r *cloudRun) RemoveContext() error {
+	if r.stored != r.account {
+		return nil
+	}
+
+	if config := r.cli.ConfigFile(); config.CurrentContext == r.name {
+		config.CurrentContext = ""
+		if err := config.Save(); err != nil {
+			return err
+		}
+	}
+	return r.cli.ContextStore().Remove(r.name)
+}
