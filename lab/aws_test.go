@@ -45,15 +45,18 @@ func newAWSLab(t *testing.T, nodes int) awsLab {
 	data, err := os.ReadFile(archive)
 	al.must(err)
 
-	var listener net.Listener
-	al.must(lab.Within("/run/netns/"+lab.ClientNamespace, func() (err error) {
+	params := map[string]string{"Source": "file://" + archive, "Checksum": fmt.Sprintf("%x", sha256.Sum256(data))}
+	al.account = awstest.Start(t, tl.listenForMock(), params)
+	return al
+}
+
+// listenForMock listens on a free port of the lab's client.
+func (tl *testLab) listenForMock() (listener net.Listener) {
+	tl.check(lab.Within("/run/netns/"+lab.ClientNamespace, func() (err error) {
 		listener, err = net.Listen("tcp", lab.ClientAddr+":0")
 		return err
 	}))
-
-	params := map[string]string{"Source": "file://" + archive, "Checksum": fmt.Sprintf("%x", sha256.Sum256(data))}
-	al.account = awstest.Start(t, listener, params)
-	return al
+	return listener
 }
 
 func requireLongAWSTests(t *testing.T) {

@@ -1,5 +1,6 @@
 # User data of a bare machine; see ssh_test.go. $SSHD has Debian's sshd and sudo unpacked, and $KEY serves as both the
-# host's key and the users'. The users are root, admin, whom sudo asks nothing, and asked, whose password is "se cret".
+# host's key, unless $HOST_KEY is set, and the users'. The users are root, admin, whom sudo asks nothing, and asked,
+# whose password is "se cret".
 set -e
 
 cp -R "$SSHD"/usr/* /usr/
@@ -21,6 +22,6 @@ sed -i 's/pam_unix.so/& nodelay/' /etc/pam.d/common-auth
 
 mkdir -p /run/sshd /etc/ssh
 install -m 644 "$KEY.pub" /etc/ssh/authorized_keys
-/usr/sbin/sshd -f /dev/null -E /var/log/sshd -h "$KEY" -o AuthorizedKeysFile=/etc/ssh/authorized_keys -o StrictModes=no \
+/usr/sbin/sshd -f /dev/null -E /var/log/sshd -h "${HOST_KEY:-$KEY}" -o AuthorizedKeysFile=/etc/ssh/authorized_keys -o StrictModes=no \
 	-o "Subsystem=sftp internal-sftp"
 until [ -e /run/sshd.pid ]; do sleep 0.02; done
