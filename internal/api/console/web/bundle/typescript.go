@@ -26,7 +26,7 @@ var messages = []any{
 	wire.Activity{}, wire.Alerts{}, wire.Volumes{}, wire.Progress{}, wire.Images{}, wire.Sites{},
 	wire.RevisionChanges{}, wire.VolumeBackups{}, shoalapi.Variables{}, shoalapi.DeployKey{}, shoalapi.FollowLog{},
 	shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
-	wire.SignInResponse{}, wire.SecondFactorStatus{},
+	wire.SignInResponse{}, wire.SiteEntry{}, wire.SecondFactorStatus{},
 	wire.SignInOptions{}, wire.SignInForm{}, wire.People{}, shoalapi.BackupStatus{},
 	cluster.Explanation{}, usage.Result{}, logquery.Line{}, logquery.Summary{}, shoalapi.DiskReport{},
 }

@@ -883,6 +883,10 @@ export interface SilenceSpec {
   Why?: string;
 }
 
+export interface SiteEntry {
+  URL: string;
+}
+
 export interface Sites {
   Enabled: boolean;
   Sites?: Record<string, EdgeRoute> | null;
