@@ -45,7 +45,7 @@ var viewersFields = strings.Fields(`
 	Audit_ID Audit_Action Audit_Detail Audit_Name Audit_Object Audit_Via Audit_Who
 	Follow_Spec_Previews Follow_Status_Skipped Follow_PreviewOf
 	Preview_Name Preview_Domain Preview_Branch Preview_Copied Preview_State
-	Policy_Spec
+	Policy_Spec Maintenance_By
 	Variables_Files Variables_Variables_File Variables_Variables_Name Variables_Variables_ChangedBy
 `)
 
