@@ -26,7 +26,7 @@ import (
 // previous spec and of a task's spec count as the service's. Add none that could hold a password.
 var viewersFields = strings.Fields(`
 	stack running output measured host
-	Service_ID Service_Endpoint Service_UpdateStatus_State Service_Schedule_Runs Service_Canary
+	Service_ID Service_Endpoint Service_UpdateStatus_State Service_Schedule_Runs Service_Canary Service_Sleep_Shortage
 	Service_Spec_Name Service_Spec_EndpointSpec Service_Spec_UpdateConfig Service_Spec_RollbackConfig
 	Service_Spec_TaskTemplate_ContainerSpec_Image Service_Spec_TaskTemplate_Placement
 	Service_Spec_TaskTemplate_Resources Service_Spec_TaskTemplate_RestartPolicy Service_Spec_TaskTemplate_Runtime
