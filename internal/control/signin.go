@@ -26,12 +26,12 @@ func requireSignInLevel(tx *store.Tx, s, old *cluster.Service) error {
 		return refusal("service %s has the label %s, which only the edge obeys: run 'shoal edge enable'",
 			s.Spec.Name, cluster.LabelSignIn)
 	}
-	return RequireEdgeLevel(tx, cluster.SignInFeature.Level, cluster.SignInFeature.Name)
+	return RequireLevelOfEdges(tx, cluster.SignInFeature.Level, cluster.SignInFeature.Name)
 }
 
-// RequireEdgeLevel raises the swarm's level, or names the managers and the nodes of the enabled edge that are too old
-// for the feature.
-func RequireEdgeLevel(tx *store.Tx, level int, feature string) error {
+// RequireLevelOfEdges raises the swarm's level, or names the managers and the nodes of the enabled edge that are too
+// old for the feature.
+func RequireLevelOfEdges(tx *store.Tx, level int, feature string) error {
 	if tx.Edge() == nil {
 		return tx.RequireLevel(level, feature)
 	}

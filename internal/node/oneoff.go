@@ -28,7 +28,7 @@ func (b oneOffBackend) KeepCommand(task string, attached bool) error {
 	return errdefs.ErrUnavailable.WithMessage("this node runs no tasks")
 }
 
-func (b oneOffBackend) dialContainer(ctx context.Context, id string, port uint16) (tunnel.Conn, error) {
+func (b oneOffBackend) connectToPort(ctx context.Context, id string, port uint16) (tunnel.Conn, error) {
 	info, err := b.node.engine.Inspect(ctx, id)
 	if errdefs.IsNotFound(err) || err == nil && !info.State.Running {
 		return nil, tunnel.ErrGone

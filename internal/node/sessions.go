@@ -82,7 +82,7 @@ func (b oneOffBackend) DialContainer(ctx context.Context, id string, port uint16
 		return nil, err
 	}
 
-	conn, err := b.dialContainer(ctx, id, port)
+	conn, err := b.connectToPort(ctx, id, port)
 	if err != nil {
 		end()
 		return nil, err

@@ -166,7 +166,7 @@ func putMaintenance(tx *store.Tx, old, next *cluster.Maintenance) error {
 		return refusal("stack %s has no route, and published ports cannot show a maintenance page:\n"+
 			"give a service the label shoal.http, or run 'shoal compose stop'", next.ID)
 	default:
-		if err := control.RequireEdgeLevel(tx, cluster.Level7, feature); err != nil {
+		if err := control.RequireLevelOfEdges(tx, cluster.Level7, feature); err != nil {
 			return err
 		}
 	}

@@ -107,7 +107,7 @@ func settleSignIn(tx *store.Tx, parent string, spec *cluster.PreviewSpec) error 
 	case tx.Console() == nil:
 		return refusal("--sign-in needs the team's console: run 'shoal console serve --host NAME' first")
 	}
-	return control.RequireEdgeLevel(tx, cluster.Level7, "--sign-in")
+	return control.RequireLevelOfEdges(tx, cluster.Level7, "--sign-in")
 }
 
 func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.PreviewSpec) error {

@@ -30,10 +30,10 @@ import (
 // rows, and each of the other files crossing*.go a column.
 
 const (
-	siteHost   = "shop.test"
-	webService = stackName + "_web"
-	dbService  = stackName + "_db"
-	dataVolume = stackName + "_data"
+	siteHost        = "shop.test"
+	webService      = stackName + "_web"
+	databaseService = stackName + "_db"
+	dataVolume      = stackName + "_data"
 
 	// pageTime is how long web takes for a request, and databasePatience how long its connection waits for db.
 	pageTime         = 100 * time.Millisecond
@@ -224,7 +224,7 @@ func (s *site) dataHost() *host {
 
 // addRow writes as the running database does.
 func (s *site) addRow(row string) {
-	h := s.findRunning(dbService)
+	h := s.findRunning(databaseService)
 	if h == nil {
 		s.world.failf("the database does not run")
 		return
@@ -236,10 +236,10 @@ func (s *site) addRow(row string) {
 
 // serveWeb is the program of web. It fails a request if its container is stopped meanwhile, or the database is away.
 func (s *site) serveWeb(h *host, c container.Summary, w http.ResponseWriter, _ *http.Request) {
-	db := s.findRunning(dbService)
+	db := s.findRunning(databaseService)
 	for deadline := time.Now().Add(databasePatience); db == nil && time.Now().Before(deadline) && s.hasDatabaseGap(); {
 		time.Sleep(pageTime)
-		db = s.findRunning(dbService)
+		db = s.findRunning(databaseService)
 	}
 
 	time.Sleep(pageTime)
@@ -257,7 +257,7 @@ func (s *site) serveWeb(h *host, c container.Summary, w http.ResponseWriter, _ *
 
 // hasDatabaseGap reports whether the kernel would keep a connection to the database waiting.
 func (s *site) hasDatabaseGap() bool {
-	db, exists := s.world.snapshot().ServiceByName(dbService)
+	db, exists := s.world.snapshot().ServiceByName(databaseService)
 	return exists && db.Gap.IsOpen()
 }
 
@@ -314,7 +314,7 @@ func (s *site) outputOf(role cluster.Grant, args ...string) string {
 // wantNoAlertOnServices fails if an alert on one of the services has ever fired.
 func (s *site) wantNoAlertOnServices() {
 	for a := range store.List[*cluster.Alert](s.world.snapshot()) {
-		if !a.FiredAt.IsZero() && (strings.Contains(a.What, webService) || strings.Contains(a.What, dbService)) {
+		if !a.FiredAt.IsZero() && (strings.Contains(a.What, webService) || strings.Contains(a.What, databaseService)) {
 			s.world.failf("an alert has fired: %s: %s", a.What, a.Why)
 		}
 	}

@@ -196,7 +196,7 @@ func addJob(file mapping) {
 // awaitJob waits for the next run of the job, which must find its database.
 func (s *site) awaitJob() error {
 	s.waitUntil(4*time.Minute, "the job runs", func() bool { return s.findRunning(jobService) != nil })
-	if s.findRunning(dbService) == nil {
+	if s.findRunning(databaseService) == nil {
 		return errors.New("the job runs without its database")
 	}
 	return nil

@@ -76,12 +76,12 @@ func (s *site) crossAsleep(event siteEvent) {
 		s.world.failf("the event has no cell in sleepEffects")
 	case want == startsNothing && len(started) > 0:
 		s.world.failf("the event has started %v, want nothing", started)
-	case want == wakesIt && !slices.Contains(started, dbService):
+	case want == wakesIt && !slices.Contains(started, databaseService):
 		s.world.failf("the event has started %v, want the stack to wake", started)
 	}
 
 	s.wantPage("the request that wakes the stack", newVisit())
-	if got := s.takeStarts(); !slices.Equal(slices.Compact(got), []string{dbService, webService}) {
+	if got := s.takeStarts(); !slices.Equal(slices.Compact(got), []string{databaseService, webService}) {
 		s.world.failf("the request has started %v, want db and then web", got)
 	}
 	if !event.breaksRequests {
@@ -97,7 +97,7 @@ func (s *site) waitForSleep() {
 			svc, exists := snap.ServiceByName(name)
 			return exists && svc.IsAsleep() && s.findRunning(name) == nil
 		}
-		return isAsleep(webService) && isAsleep(dbService)
+		return isAsleep(webService) && isAsleep(databaseService)
 	})
 	time.Sleep(2 * time.Second)
 }
