@@ -62,8 +62,9 @@ func (s *site) failToWake() {
 	if s.try(asViewer, "status", stackName) == nil {
 		s.world.failf("status succeeds although the stack has failed to wake")
 	}
-	if s.try(asAdmin, "stack", "wake", stackName) == nil {
-		s.world.failf("stack wake succeeds although nothing runs")
+	began := time.Now()
+	if err := s.try(asAdmin, "stack", "wake", stackName); err == nil || time.Since(began) > 30*time.Second {
+		s.world.failf("stack wake has returned %v after %s, want an error soon", err, time.Since(began))
 	}
 	s.waitUntil(5*time.Minute, "an alert fires", func() bool {
 		alerts := slices.Collect(store.List[*cluster.Alert](s.world.snapshot()))

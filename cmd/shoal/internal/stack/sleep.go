@@ -66,6 +66,8 @@ func wake(ctx context.Context, dockerCLI command.Cli, name string, isForced bool
 	if dryrun.IsActive(dockerCLI) {
 		return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathStackWake.For(name), struct{}{}, nil)
 	}
+
+	fmt.Fprintf(dockerCLI.Err(), "Waking stack %s\n", name)
 	if err := daemon.WakeStack(ctx, dockerCLI, name, isForced); err != nil {
 		return err
 	}

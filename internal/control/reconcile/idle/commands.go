@@ -1,6 +1,7 @@
 package idle
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -89,11 +90,12 @@ func Describe(snap *store.Snapshot, name string, observed reconcile.Observed, no
 		out.State, out.Since = shoalapi.FallingAsleep, state.Since
 	case s.isAny(sleep.Asleep):
 		out.State, out.Since = shoalapi.Asleep, state.Since
-	default:
+	case observed == nil:
 		out.Reason = b.findLastingObstacle(s)
-		if out.Reason == "" && observed != nil {
-			out.Reason, _ = b.findReasonToStayAwake(s)
-		}
+	default:
+		// An obstacle says more than the last use, which only delays the sleep.
+		recentUse, _ := b.findReasonToStayAwake(s)
+		out.Reason = cmp.Or(b.findLastingObstacle(s), b.findPresentObstacle(s), recentUse)
 	}
 	return out
 }

@@ -33,6 +33,8 @@ const (
 	reportInterval = 2 * time.Second
 	// obstacleInterval is the pause before it looks again at an idle stack that cannot sleep.
 	obstacleInterval = 30 * time.Second
+	// maxCrashes is how often a waking service may fail before it counts as down. One may only have started too early.
+	maxCrashes = 3
 )
 
 // Observer is an optional interface of a [reconcile.Observed]. Without it, no stack falls asleep.
@@ -293,7 +295,7 @@ func (b *planBuilder) planWaking(s stack) {
 
 		deadline := svc.Sleep.Since.Add(sleep.MaxWakeTime)
 		switch {
-		case isAbandoned, !b.env.Now.Before(deadline):
+		case isAbandoned, !b.env.Now.Before(deadline), b.countCrashes(svc) >= maxCrashes:
 			svc.Sleep = nil
 		case len(b.listStarting(svc)) > 0:
 			b.replanAt(deadline)
@@ -317,17 +319,23 @@ func (b *planBuilder) listStarting(svc *cluster.Service) (tasks []*cluster.Task)
 	return tasks
 }
 
+// countCrashes returns how many of a waking service's tasks have failed since it began to wake.
+func (b *planBuilder) countCrashes(svc *cluster.Service) (count int) {
+	for t := range b.snap.TasksByService(svc.ID) {
+		if status.HasFailed(t) && t.EndedAt.After(svc.Sleep.Since) {
+			count++
+		}
+	}
+	return count
+}
+
 func (b *planBuilder) hasFailedToWake(svc *cluster.Service) bool {
 	if !svc.Sleep.Is(sleep.Waking) {
 		return false
 	}
 
-	for t := range b.snap.TasksByService(svc.ID) {
-		hasCrashed := status.HasFailed(t) && t.EndedAt.After(svc.Sleep.Since)
-		hasNoNode := t.WantsToRun() && t.NodeID == "" && t.Status.Err != "" && t.CreatedAt.Before(svc.Sleep.Since)
-		if hasCrashed || hasNoNode {
-			return true
-		}
+	hasNoNode := func(t *cluster.Task) bool {
+		return t.NodeID == "" && t.Status.Err != "" && t.CreatedAt.Before(svc.Sleep.Since)
 	}
-	return false
+	return b.countCrashes(svc) > 0 || slices.ContainsFunc(b.listStarting(svc), hasNoNode)
 }

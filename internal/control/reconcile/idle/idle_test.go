@@ -288,6 +288,15 @@ func TestRemovingTheLabelWakesTheService(t *testing.T) {
 	}
 }
 
+func TestDisablingTheEdgeWakesTheStack(t *testing.T) {
+	h := newHarness(t, "shop")
+	h.run(time.Minute)
+
+	plantest.Change(h.Swarm, cluster.SingletonID, func(e *cluster.Edge) { e.Enabled = false })
+	h.run(0)
+	h.wantState("shop", shoalapi.Awake, "no node runs the edge")
+}
+
 func TestStacksWaitForMemoryInOrder(t *testing.T) {
 	h := newHarness(t, "a", "b", "c", "d")
 	h.run(time.Minute)

@@ -25,8 +25,8 @@ func (b *planBuilder) findCause(s stack) sleep.Cause {
 		return cause
 	}
 
-	// An older edge would answer every request with 503.
-	if slices.ContainsFunc(b.edges, isTooOld) {
+	// Without the edge no request could wake the stack, and an older edge would answer each with 503.
+	if b.snap.Edge() == nil || slices.ContainsFunc(b.edges, isTooOld) {
 		return sleep.ForChange
 	}
 

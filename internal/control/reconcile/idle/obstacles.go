@@ -74,7 +74,7 @@ func FindObstacle(snap *store.Snapshot, stack string, specs map[string]swarm.Ser
 		return ""
 	case !hasRoute:
 		return fmt.Sprintf("no service with the label %s has a route, so no request could wake the stack: "+
-			"add the label shoal.http to one of them", cluster.LabelSleepAfter)
+			"give that label to the service with the route too, or add a route with the label shoal.http", cluster.LabelSleepAfter)
 	}
 	return findGuest(snap, stack, specs)
 }

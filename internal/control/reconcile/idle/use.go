@@ -77,7 +77,7 @@ func (b *planBuilder) findLastUse(s stack) lastUse {
 			case traffic.IsOpen:
 				note(0, at, name+" has an open request")
 			default:
-				note(traffic.IdleFor, at, name+" has had a request")
+				note(traffic.IdleFor, at, name+" has had a request or a new route")
 			}
 		}
 
