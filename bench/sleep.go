@@ -138,25 +138,25 @@ func (tb *testbed) timeWaking(ctx context.Context, r *Report, figure string) err
 	return nil
 }
 
-// timePeerStart records the time from the call of start until the first answer, which may come before start returns.
+// timePeerStart records the time from the call of start until the first answer. It sends nothing before start has
+// returned, since an ARP request that comes too early is repeated only after a second.
 func (tb *testbed) timePeerStart(ctx context.Context, r *Report, figure string, stop, start func() error) error {
 	if err := stop(); err != nil {
 		return err
 	}
 	time.Sleep(restTime)
 
-	begin, started := time.Now(), make(chan error, 1)
-	go func() { started <- start() }()
+	begin := time.Now()
+	if err := start(); err != nil {
+		return err
+	}
 
 	err := poll(ctx, answerInterval, func() error {
 		_, err := tb.visitProject(ctx)
 		return err
 	})
-	took := time.Since(begin)
-	if err := errors.Join(err, <-started); err != nil {
-		return err
+	if err == nil {
+		r.record(figure, "ms", time.Since(begin).Seconds()*1000)
 	}
-
-	r.record(figure, "ms", took.Seconds()*1000)
-	return nil
+	return err
 }
