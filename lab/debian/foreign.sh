@@ -10,6 +10,11 @@ for deb in "$root"/var/cache/apt/archives/*.deb; do
 done
 rm -r "$root/debootstrap"
 rm -r "$root/etc/init.d" # for these scripts, systemctl would run the system's update-rc.d
+rm -df "$root/proc" && mkdir "$root/proc" # in a container, debootstrap makes it a link
+
+# What the packages base-files and mawk would do.
+mkdir -p "$root/usr/local/bin" "$root/opt" "$root/var/backups"
+rm -r "$root/var/run" && ln -s /run "$root/var/run"
 ln -s mawk "$root/usr/bin/awk"
 
 cp "$root/usr/share/base-passwd/passwd.master" "$root/etc/passwd"
