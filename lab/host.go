@@ -20,6 +20,8 @@ import (
 const (
 	// readyTimeout limits a daemon's startup, which is slow with a cold page cache.
 	readyTimeout = 30 * time.Second
+	// bootTimeout limits the start of a host, whose first boot may install Shoal and try a build.
+	bootTimeout = 2 * time.Minute
 	// killTimeout limits the wait for killed processes to exit and leave their cgroups.
 	killTimeout = 15 * time.Second
 )
@@ -113,7 +115,7 @@ func (l *Lab) startProgram(ctx context.Context, h Host, ready func(context.Conte
 		return fmt.Errorf("start %s on %s: %w", filepath.Base(daemon), h.Name, err)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
 	defer cancel()
 
 	return waitStarted(ctx, filepath.Base(daemon)+" on "+h.Name, h.Log, exited, ready)

@@ -56,6 +56,8 @@ const (
 		uninstall, swarm unlock, stack follow-child, debug, port-forward`
 	// These need machines, so the lab tries their dry runs.
 	machineCommands = `up, upgrade, takeover, cloud *, node reboot, backup prune, stack restore`
+	// These need running tasks behind the edge, so TestSiteStatesMeetEachEvent tries their dry runs.
+	sleepCommands = `stack sleep, stack wake`
 )
 
 func listHas(list, path string) bool {
@@ -99,7 +101,7 @@ func TestEveryCommandThatChangesTheSwarmTakesDryRun(t *testing.T) {
 		switch {
 		case !hasFlag && !listHas(readOnlyCommands+","+oneHostCommands, path):
 			t.Errorf("%q has no --dry-run: add it to changingCommands in package dryrun, or to a list of this test", path)
-		case hasFlag && !isTried && !listHas(machineCommands, path):
+		case hasFlag && !isTried && !listHas(machineCommands+","+sleepCommands, path):
 			t.Errorf("%q has --dry-run, but no line in %s", path, scriptPath)
 		}
 	}

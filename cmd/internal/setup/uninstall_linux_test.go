@@ -81,7 +81,8 @@ func TestUninstallKnowsEveryProgram(t *testing.T) {
 	check(t, err)
 
 	for _, d := range dirs {
-		if d.IsDir() && d.Name() != "internal" && !slices.Contains(installedFiles, "bin/"+d.Name()) {
+		isInstalled := d.Name() != "internal" && d.Name() != "shoal-cloud" // that one comes only with the client
+		if d.IsDir() && isInstalled && !slices.Contains(installedFiles, "bin/"+d.Name()) {
 			t.Errorf("installedFiles lacks bin/%s", d.Name())
 		}
 	}

@@ -110,9 +110,15 @@ func (s *site) checkSleepRoles() {
 		}
 	}
 
+	s.wantPage("at first", newVisit())
 	before := s.findRunning(webService)
 	wantRefusal(asViewer, "stack sleep")
 	wantRefusal(otherOperator, "stack sleep")
+
+	s.operator("stack", "sleep", "--dry-run", stackName)
+	if s.findRunning(webService) == nil {
+		s.world.failf("a refused command or a dry run has put the stack to sleep")
+	}
 	s.operator("stack", "sleep", stackName)
 	s.takeStarts()
 
