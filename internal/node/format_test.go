@@ -136,6 +136,10 @@ func sampleRecords() []cluster.Object {
 				{VariableID: cluster.VariableID{File: ".env", Name: "A"}, Value: "b\n", ChangedIn: 2, ChangedAt: at},
 			}},
 		},
+		&cluster.Maintenance{ID: "shop", IsOn: true, Spec: cluster.MaintenanceSpec{
+			Page:       "<h1>Back soon</h1>\n",
+			RetryAfter: time.Minute,
+		}},
 		&cluster.Preview{ID: "shop--a", Parent: "shop", Left: time.Hour},
 		sampleStack(at), sampleFollow(), sampleImage(at), &cluster.UnlockKey{ID: cluster.SingletonID}}
 }
@@ -359,6 +363,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Preview](snap, add)
 	addAll[*cluster.OwnCertificate](snap, add)
 	addAll[*cluster.Variables](snap, add)
+	addAll[*cluster.Maintenance](snap, add)
 }
 
 func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {
