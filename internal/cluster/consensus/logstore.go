@@ -357,6 +357,18 @@ func (s *logStore) cacheRecentLocked(logs []*raft.Log) {
 	s.recent = s.recent[drop:]
 }
 
+// dropRecentIfIdle empties the cache if the log still ends at the given index: followers that are up to date have those
+// entries by now. It returns the index for the next call.
+func (s *logStore) dropRecentIfIdle(lastSeen uint64) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.last == lastSeen {
+		s.clearRecentLocked()
+	}
+	return s.last
+}
+
 func (s *logStore) clearRecentLocked() { s.recent, s.recentSize = nil, 0 }
 
 // DeleteRange deletes a prefix of the log, possibly all of it. A crash midway leaves no gap.

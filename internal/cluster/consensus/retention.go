@@ -42,10 +42,12 @@ func (c *Consensus) SetRetention(r Retention) error {
 // Snapshot takes a snapshot now, so that the store has its current records as soon as it is opened again.
 func (c *Consensus) Snapshot(ctx context.Context) error { return c.waitFuture(ctx, c.raft.Snapshot()) }
 
-// watchLogSize adapts the retention to the size of the entries, renews the log's reserve and unmaps its pages, until
-// Close.
+// watchLogSize adapts the retention to the size of the entries, renews the log's reserve, and frees the memory of its
+// pages and its cache, until Close.
 func (c *Consensus) watchLogSize() {
+	var lastIndex uint64
 	for {
+		lastIndex = c.logs.dropRecentIfIdle(lastIndex)
 		if err := c.logs.preallocate(c.cfg.Reserve); err != nil {
 			c.log.Debug("cannot reserve disk space for the swarm's log", "error", err)
 		}

@@ -41,3 +41,27 @@ func TestUnmapPages(t *testing.T) {
 		}
 	}
 }
+
+func TestAnIdleLogDropsItsCache(t *testing.T) {
+	logs, err := openLogStore(filepath.Join(t.TempDir(), "log.db"), testKey())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer logs.Close()
+
+	if err := logs.StoreLog(&raft.Log{Index: 1, Data: []byte("x")}); err != nil {
+		t.Fatal(err)
+	}
+
+	var lastIndex uint64
+	for check, want := range []int{1, 0} { // the log has grown before the first check only
+		if lastIndex = logs.dropRecentIfIdle(lastIndex); len(logs.recent) != want {
+			t.Errorf("check %d: got %d cached entries, want %d", check, len(logs.recent), want)
+		}
+	}
+
+	var entry raft.Log
+	if err := logs.GetLog(1, &entry); err != nil || string(entry.Data) != "x" {
+		t.Errorf("got %q, %v; want the entry from the file", entry.Data, err)
+	}
+}
