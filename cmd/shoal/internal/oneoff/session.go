@@ -30,8 +30,11 @@ const (
 	// noDetachKeys is a sequence that nobody types. A one-off command cannot be detached, and the default keys would
 	// hold back Ctrl-P.
 	noDetachKeys = "ctrl-^,ctrl-@,ctrl-^,ctrl-@"
-	// exitDelay is how long after the end of its output a container's exit is waited for, before it is asked for.
-	exitDelay = 2 * time.Second
+	// maxExitDelay is how long after the end of its output a container's exit is waited for, before the streams count as
+	// broken. A busy node takes seconds to report an exit, and a broken link also ends that wait at once.
+	maxExitDelay = 15 * time.Second
+	// startCheckInterval is how often a task is checked until its container has started.
+	startCheckInterval = 2 * time.Second
 )
 
 // errBroken means that the streams have ended without a word of the command's exit.
@@ -162,7 +165,7 @@ func (s *session) forwardSignals(api client.APIClient, id string, signals <-chan
 
 // watchStart ends the session if the task ends before its container has started. The streams would not notice.
 func (s *session) watchStart(api client.APIClient, id string) {
-	for wait.Sleep(s.ctx, exitDelay) == nil {
+	for wait.Sleep(s.ctx, startCheckInterval) == nil {
 		t, taskErr := inspectTask(s.ctx, s.cli.Client(), s.task)
 		state, err := s.inspect(api, id)
 		switch {
@@ -339,7 +342,7 @@ func (s *session) follow(
 		return int(result.StatusCode), nil
 	case err := <-exit.Error:
 		return 0, err
-	case <-time.After(exitDelay):
+	case <-time.After(maxExitDelay):
 		return 0, errBroken
 	}
 }
