@@ -143,6 +143,10 @@ func TestSleep(t *testing.T) {
 	sl.shoal(1, "stack", "sleep", "shop")
 	want("a command that needs another service", "ok", "service", "run", "shop_db", "wget", "-qO-", "web/healthz")
 
+	sl.shoal(1, "compose", "-p", "shop", "stop")
+	sl.wantRefusal(1, []string{"is stopped, not asleep"}, "stack", "wake", "shop")
+	sl.shoal(1, "compose", "-p", "shop", "start")
+
 	sl.shoal(1, "stack", "sleep", "shop")
 	sl.check(sl.Kill(t.Context(), 1))
 	sl.check(sl.Start(t.Context(), 1))

@@ -10,7 +10,7 @@ func summarizeMaintenance(m *cluster.Maintenance) (string, any) {
 	}
 
 	return m.ID, struct {
-		IsOn bool
+		Enabled bool
 		cluster.MaintenanceSpec
 	}{m.IsOn, spec}
 }

@@ -21,9 +21,9 @@ func (c comparison) diffSleep() (changes []shoalapi.DryRunChange) {
 			continue
 		}
 
-		change := shoalapi.DryRunChange{Kind: "sleep of", Name: after.Spec.Labels[cluster.LabelStack], Action: "remove"}
+		change := shoalapi.DryRunChange{Kind: "stack", Name: after.Spec.Labels[cluster.LabelStack], Action: "wake"}
 		if staysAsleep(after) {
-			change.Action = "create"
+			change.Action = "put to sleep"
 		}
 		if !slices.ContainsFunc(changes, func(other shoalapi.DryRunChange) bool { return other.Name == change.Name }) {
 			changes = append(changes, change)

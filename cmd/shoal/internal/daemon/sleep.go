@@ -81,7 +81,7 @@ func WakeStack(ctx context.Context, cli command.Cli, stack string, isForced bool
 		"'shoal stack wake --force %[1]s'", stack)
 }
 
-// WakeIfAsleep is [WakeStack] for a command that needs a running task. It says that it wakes the stack.
+// WakeIfAsleep wakes a stack for a command that needs a running task, and tells the user.
 func WakeIfAsleep(ctx context.Context, cli command.Cli, stack string) error {
 	// After an error, the command finds out by itself whether a task runs.
 	if state, err := FetchSleep(ctx, cli, stack); err != nil || state.State == shoalapi.Awake {

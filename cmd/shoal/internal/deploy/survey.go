@@ -184,6 +184,16 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 	return "done"
 }
 
+// IsStopped reports whether a user has stopped the stack: it has a service without replicas, and no task runs.
+func (s *Survey) IsStopped() bool {
+	isStopped := func(service shoalapi.StackService) bool { return s.describeState(service) == "stopped" }
+	runs := func(service shoalapi.StackService) bool {
+		counts := s.services[service.Name].ServiceStatus
+		return counts != nil && counts.RunningTasks > 0
+	}
+	return slices.ContainsFunc(s.Services, isStopped) && !slices.ContainsFunc(s.Services, runs)
+}
+
 // sleepOf returns the state of the stack if the service sleeps with it, and otherwise [shoalapi.Awake].
 func (s *Survey) sleepOf(service shoalapi.StackService) shoalapi.SleepState {
 	if s.Sleep == nil || !slices.Contains(s.Sleep.Services, service.Name) {

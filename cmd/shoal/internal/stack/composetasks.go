@@ -53,6 +53,7 @@ func (p *project) newPsCommand() *cobra.Command {
 			})))
 		}
 		if !*quiet {
+			defer p.noteSleep(cmd.Context(), services)
 			return p.printTasks(cmd.Context(), services, tasks, isJSON)
 		}
 

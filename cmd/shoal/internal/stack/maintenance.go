@@ -50,6 +50,9 @@ empties --page and --allow.`,
 
 			if !state.IsOn {
 				fmt.Fprintf(dockerCLI.Out(), "Stack %s is not in maintenance.\n", args[0])
+				if request.Page != nil || request.Allow != nil || request.RetryAfter != nil {
+					fmt.Fprintln(dockerCLI.Out(), "The settings are saved for its next maintenance or restore.")
+				}
 				return nil
 			}
 

@@ -72,7 +72,7 @@ func wake(ctx context.Context, dockerCLI command.Cli, name string, isForced bool
 		return err
 	}
 
-	stack, err := deploy.Inspect(ctx, dockerCLI, name)
+	stack, err := deploy.TakeSurvey(ctx, dockerCLI, name)
 	if err != nil {
 		return err
 	}
@@ -82,15 +82,30 @@ func wake(ctx context.Context, dockerCLI command.Cli, name string, isForced bool
 		}
 	}
 
+	if stack.IsStopped() {
+		return fmt.Errorf("stack %s is stopped, not asleep: start it with 'shoal compose -p %[1]s start'", name)
+	}
+
 	fmt.Fprintf(dockerCLI.Out(), "Stack %s is awake.\n", name)
 	return nil
 }
 
+// noteSleep says that the project's stack sleeps, if that is why the services have no running tasks.
+func (p *project) noteSleep(ctx context.Context, services []swarm.Service) {
+	if !slices.ContainsFunc(services, maySleep) {
+		return
+	}
+	if state, err := daemon.FetchSleep(ctx, p.cli, p.name); err == nil && state.State != shoalapi.Awake {
+		fmt.Fprintf(p.cli.Err(), "Stack %s is %s.\n", p.name, state)
+	}
+}
+
+func maySleep(s swarm.Service) bool { return cluster.MaySleep(&s.Spec) }
+
 // wakeFor wakes the project's stack if one of the named services may be asleep.
 func (p *project) wakeFor(ctx context.Context, names ...string) error {
 	services, _ := p.findServices(ctx, cluster.RoleOperator, names) // the command reports a bad name or role
-	maySleep := slices.ContainsFunc(services, func(s swarm.Service) bool { return cluster.MaySleep(&s.Spec) })
-	if !maySleep || dryrun.IsActive(p.cli) {
+	if !slices.ContainsFunc(services, maySleep) || dryrun.IsActive(p.cli) {
 		return nil
 	}
 	return daemon.WakeIfAsleep(ctx, p.cli, p.name)
