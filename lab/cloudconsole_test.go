@@ -3,6 +3,7 @@ package lab_test
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"net/http/httputil"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -54,74 +56,144 @@ func (c *cloudLab) openLaptopConsole() (*browser.Page, string) {
 	return chromium.Open(c.t, link, browser.Options{}), link
 }
 
-// TestCloudInTheConsole takes a swarm through its life in a browser, on a laptop that has no swarm at first.
+// managePage is the page of `shoal console --manage`.
+type managePage struct {
+	*browser.Page
+	cloud *cloudLab
+	steps int
+}
+
+// see waits for the command to end, checks the page, and takes a screenshot if SHOAL_SCREENSHOTS names a folder.
+func (p *managePage) see(texts ...string) {
+	p.cloud.t.Helper()
+	p.cloud.waitFor(storyTimeout, "the command has ended", func(context.Context) error {
+		if strings.Contains(p.Eval(`document.querySelector("#job h2")?.textContent ?? ""`), "Working") {
+			return errors.New("it is running")
+		}
+		return nil
+	})
+
+	p.See(texts...)
+	if strings.Contains(p.Eval("document.documentElement.outerHTML"), cloudtest.HetznerToken) {
+		p.cloud.t.Error("the page has the cloud's token")
+	}
+
+	p.steps++
+	if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
+		p.Screenshot(filepath.Join(dir, fmt.Sprintf("cloud-%02d.png", p.steps)), 1100)
+	}
+}
+
+// carryOut shows the plan of the open form, and confirms it.
+func (p *managePage) carryOut(plan string, result ...string) {
+	p.cloud.t.Helper()
+	p.Press("Show the plan")
+	p.see("Check the plan", plan)
+	p.Press("Go on")
+	p.SeeNo("Check the plan")
+	p.see(append(result, "Done")...)
+}
+
+// guestbookWriter adds rows to the guestbook until the file "stop" exists, and lists those that were confirmed.
+const guestbookWriter = `for row in $(seq 5000); do
+	[ -e stop ] && break
+	curl -fsS -m 20 -o /dev/null -d "text=row-$row" "$SITE" && echo "row-$row" >>confirmed
+	sleep 0.5
+done`
+
+// TestCloudInTheConsole tells the story of cloud-smoke.sh in a browser, on a laptop that has no swarm at first.
 func TestCloudInTheConsole(t *testing.T) {
 	c := newCloudLab(t, "hetzner")
 	before := c.account.List()
-	p, link := c.openLaptopConsole()
+	page, link := c.openLaptopConsole()
+	p := &managePage{Page: page, cloud: c}
 
-	step := 0
-	see := func(texts ...string) {
-		t.Helper()
-		p.See(texts...)
-		if strings.Contains(p.Eval("document.documentElement.outerHTML"), cloudtest.HetznerToken) {
-			t.Error("the page has the cloud's token")
-		}
-
-		step++
-		if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
-			p.Screenshot(filepath.Join(dir, fmt.Sprintf("cloud-%02d.png", step)), 1100)
-		}
-	}
-
-	see("You have no swarm yet.")
+	p.see("You have no swarm yet.")
 	p.Press("Create a swarm")
 	p.Fill("Name", "shop")
-	p.Press("Show the plan")
-	see("Check the plan", "That adds about 7.75 EUR a month")
 	p.Audit()
-	p.Press("Go on")
-	see("Done", "The swarm shop is ready", "on hetzner")
+	p.carryOut("That adds about 7.75 EUR a month", "The swarm shop is ready", "on hetzner")
+
+	address := regexp.MustCompile(`Point your domains at ([0-9.]+)\.`).FindStringSubmatch(p.Eval("document.body.innerText"))
+	site := "SITE=http://" + address[1] + ":8080/; "
+	c.run(`cp -R "$ROOT/examples/guestbook" cafe && cd cafe && shoal deploy`)
+	checkRows := func() {
+		t.Helper()
+		c.run(site + `curl -fsS -o /dev/null --retry 30 --retry-delay 2 --retry-all-errors "$SITE" &&
+			shoal exec cafe_db.1 psql -U postgres -Atc 'select text from entries' >stored &&
+			wc -l confirmed && ! grep -vxFf stored confirmed`)
+	}
+
+	writer := c.command(t.Context(), site+guestbookWriter)
+	c.check(writer.Start())
+	p.Press("Replace a server")
+	p.Fill("Server", "shop-1")
+	p.Fill("Type of new servers", cloudtest.Large)
+	p.carryOut("the data of cafe_data away from shop-1", "shop-1 has been replaced by shop-2")
+	c.writeFile("stop", nil)
+	c.check(writer.Wait())
+	checkRows()
 
 	p.Press("Resize")
-	p.Fill("Workers", "1")
-	p.Press("Show the plan")
-	see("Check the plan", "create 1 worker")
-	p.Press("Go on")
-	see("Done", "has 1 manager and 1 worker")
+	p.Fill("Managers", "3")
+	p.carryOut("create 2 managers", "has 3 managers and 0 workers")
 
-	p.Press("Replace a server")
-	p.Fill("Server", "shop-2")
-	p.Fill("Type of new servers", cloudtest.Large)
-	p.Press("Show the plan")
-	see("Check the plan", "delete the worker shop-2")
-	p.Press("Go on")
-	see("Done", "shop-2 has been replaced by shop-3")
-	p.Press("List the servers")
-	see("Done", "shop-3 worker t3.large")
+	p.replaceLostServer()
+	checkRows()
+	p.testBackups()
 
 	p.Press("Open the console")
-	see("node1", "node4")
+	p.see("node3", "node6")
 	p.Load(link)
 
 	p.Press("Connect to a swarm")
 	p.Fill("Name", "view")
-	p.Fill("Server", "root@"+c.Host(1).Addr)
-	p.Press("Show the plan")
-	see("Check the plan", "already a manager")
-	p.Press("Go on")
-	see("Done", `context "view"`)
+	p.Fill("Server", "root@"+c.Host(3).Addr)
+	p.carryOut("already a manager", `context "view"`)
 
-	p.Press("Delete", "Show the plan")
-	see("Check the plan", "delete the manager shop-1")
-	p.Press("Go on")
-	p.See("to delete the swarm, type its name")
-	p.Fill("Type the swarm's name", "shop")
-	p.Press("Go on")
-	see("Done", "Nothing of the swarm shop is left")
-	p.SeeNo("on hetzner")
-
+	p.deleteSwarm()
 	if after := c.account.List(); !slices.Equal(after, before) {
 		t.Errorf("the account has %q, want %q", after, before)
 	}
+}
+
+func (p *managePage) replaceLostServer() {
+	const lostHost = 5 // of shop-4
+	p.cloud.check(p.cloud.cutPower(p.cloud.t.Context(), lostHost))
+	p.cloud.run(`until shoal node ls | grep -q Down; do sleep 1; done`)
+	p.Press("List the servers")
+	p.see("Done", "shop-4 is not ready")
+
+	p.Press("Replace a server")
+	p.Fill("Server", "shop-4")
+	p.Press("Show the plan")
+	p.see("The command has failed", "this would delete data")
+
+	p.Press("Delete data that exists only on these servers")
+	p.carryOut("delete the manager shop-4", "shop-4 has been replaced by shop-5")
+}
+
+func (p *managePage) testBackups() {
+	repository := p.cloud.startBucket()
+	p.cloud.run(`shoal secret create backup-key s3-key &&
+		shoal backup create --all --key-secret backup-key offsite ` + repository + ` &&
+		shoal backup password offsite >password && until shoal backup status >/dev/null 2>&1; do sleep 1; done`)
+
+	p.Press("Test the backups")
+	p.Fill("Backup repository", repository)
+	p.Fill("File with its password", "password")
+	p.Fill("File with its access key", "s3-key")
+	p.carryOut("delete all of this again", "with 2 of 2 services up", "The drill has passed")
+}
+
+func (p *managePage) deleteSwarm() {
+	p.Press("Delete", "Delete data that exists only on these servers", "Show the plan")
+	p.see("Check the plan", "delete the manager shop-2")
+	p.Press("Go on")
+	p.See("to delete the swarm, type its name")
+
+	p.Fill("Type the swarm's name", "shop")
+	p.Press("Go on")
+	p.see("Done", "Nothing of the swarm shop is left")
+	p.SeeNo("on hetzner")
 }

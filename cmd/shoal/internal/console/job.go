@@ -27,12 +27,14 @@ const (
 
 // form is what the user has entered on the page. The commands check the values.
 type form struct {
-	// Action is "connect", or a subcommand of `shoal cloud`.
+	// Action is "connect", "drill", or a subcommand of `shoal cloud`.
 	Action                   string
 	Name, Provider, Location string
 	Type, Managers, Workers  string
 	Server                   string
 	AllowsData               bool
+	// A drill's files are on the user's computer, so the page never has the secrets in them.
+	Repository, PasswordFile, KeyFile string
 
 	// IsConfirmed asks for the change itself, rather than for its plan. To remove a swarm, TypedName must be its name.
 	IsConfirmed bool
@@ -54,6 +56,11 @@ func (f form) arguments() (args []string, err error) {
 	case "ls", "scale", "replace":
 		addFlag("name", f.Name)
 		operand = f.Server
+	case "drill":
+		args, operand = []string{"cloud", "create", "--drill"}, f.Name+"-drill"
+		addFlag("restore", f.Repository)
+		addFlag("password-file", f.PasswordFile)
+		addFlag("key-file", f.KeyFile)
 	case "connect":
 		args, operand = []string{"up"}, f.Server
 		addFlag("name", f.Name)

@@ -31,6 +31,10 @@ func TestFormsBecomeCommands(t *testing.T) {
 			"shoal cloud replace --name=prod '--type=a b' --dry-run prod-1",
 		},
 		{form{Action: "rm", Name: "prod", AllowsData: true}, "shoal cloud rm --allow=data --dry-run prod"},
+		{
+			form{Action: "drill", Name: "prod", Repository: "s3:far", PasswordFile: "pw"},
+			"shoal cloud create --drill --restore=s3:far --password-file=pw --dry-run prod-drill",
+		},
 		{form{Action: "connect", Name: "old", Server: "root@host"}, "shoal up --name=old --dry-run root@host"},
 		{form{Action: "replace", Name: "prod", Server: "--all"}, "must not begin with a hyphen"},
 		{form{Action: "deploy"}, "unknown action"},
