@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -362,6 +363,7 @@ type quietOutside struct{}
 var toyMembership = shoalapi.DryRunChange{Kind: "node", Action: "update", Name: "node1"}
 
 func (quietOutside) CheckZone(context.Context, cluster.DNSZoneSpec) error { return nil }
+func (quietOutside) Reclaim(context.Context, string, string) error        { return errors.ErrUnsupported }
 func (quietOutside) DescribeNames(*store.Snapshot) []cluster.DNSName      { return nil }
 
 func (quietOutside) PreviewInit(context.Context, swarm.InitRequest) (shoalapi.DryRunChange, error) {

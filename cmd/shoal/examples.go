@@ -88,10 +88,11 @@ var exampleArgs = map[string][]string{
 
 	"deploy": {"", "--dry-run", "-f compose.yaml -f prod.yaml -p shop", "--preview pr-12"},
 
-	"dns add":   {"--provider cloudflare --secret cf-token example.org"},
-	"dns ls":    {""},
-	"dns rm":    {"example.org"},
-	"dns zones": {""},
+	"dns add":     {"--provider cloudflare --secret cf-token example.org"},
+	"dns ls":      {""},
+	"dns reclaim": {"www.example.org"},
+	"dns rm":      {"example.org"},
+	"dns zones":   {""},
 
 	"doctor": {"", "--peer 198.51.100.1"},
 

@@ -58,7 +58,12 @@ type DNSZoneSpec struct {
 	Addresses []string `json:",omitempty"`
 	// TTL is the records' time to live. It also bounds how long the addresses of a lost site stay.
 	TTL time.Duration
+	// Standby makes the swarm publish its addresses only while no other cluster serves the name.
+	Standby bool `json:",omitempty"`
 }
+
+// StandbyFeature is the feature of a zone with [DNSZoneSpec.Standby].
+var StandbyFeature = Feature{"a standby cluster", Level7}
 
 // DNSZone is a zone in which the swarm may change records. Its ID is its name, and Published its state part.
 type DNSZone struct {
@@ -255,12 +260,36 @@ type DNSSite struct {
 	State string
 	// Unchanged is the time since the leader first saw the lease as it is.
 	Unchanged time.Duration
+	// Standby is set if the site serves the name only while no other site does.
+	Standby bool `json:",omitempty"`
+	// TookOver is set while the name is this standby's.
+	TookOver bool `json:",omitempty"`
+	// HasData is set if this standby's stack has writable volumes. It then keeps the name until a user reclaims it.
+	HasData bool `json:",omitempty"`
+}
+
+// FindTakeover returns the standby that has taken the name over, if there is one.
+func (n DNSName) FindTakeover() (DNSSite, bool) {
+	if i := slices.IndexFunc(n.Sites, func(s DNSSite) bool { return s.TookOver }); i >= 0 {
+		return n.Sites[i], true
+	}
+	return DNSSite{}, false
+}
+
+// ExplainReturn says how a name that this standby has taken over returns to the primary cluster.
+func (s DNSSite) ExplainReturn(name string) string {
+	if !s.HasData {
+		return "The name returns by itself once the primary cluster has been healthy for one TTL."
+	}
+	return "The standby's volumes may now have newer data. Copy that to the primary cluster, and then run there: " +
+		"shoal dns reclaim '" + name + "'"
 }
 
 // The states of a lease.
 const (
 	LeaseRenewed = "renewed"
-	LeaseFound   = "found" // this leader has not seen a renewal yet
-	LeaseIdle    = "idle"  // the site runs no task for the name
+	LeaseFound   = "found"   // this leader has not seen a renewal yet
+	LeaseIdle    = "idle"    // the site runs no task for the name
+	LeaseWaiting = "waiting" // the site's tasks run, but the name is another site's
 	LeaseExpired = "expired"
 )

@@ -116,6 +116,13 @@ func FindAddedServiceFeature(old, spec *swarm.ServiceSpec) Feature {
 	return Feature{}
 }
 
+// HasWritableData reports whether the template mounts a volume or a host's folder that its tasks can write to.
+func HasWritableData(t *swarm.TaskSpec) bool {
+	return t.ContainerSpec != nil && slices.ContainsFunc(t.ContainerSpec.Mounts, func(m mount.Mount) bool {
+		return !m.ReadOnly && m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage
+	})
+}
+
 func hasImageMounts(c *swarm.ContainerSpec) bool {
 	return slices.ContainsFunc(c.Mounts, func(m mount.Mount) bool { return m.Type == mount.TypeImage })
 }

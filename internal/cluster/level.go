@@ -38,7 +38,8 @@ const (
 	Level6 = 6
 	// Level7 adds what is new in version 0.6.0: references between stored variables, whether an admin has written a
 	// variable or the files of a revision, planned gaps, what nodes report about a task's start and its writes, the
-	// states of restore points, default checkpoints, and short leases.
+	// states of restore points, default checkpoints, short leases, sleep, maintenance, the sign-in before a site,
+	// and standby clusters.
 	Level7 = 7
 )
 

@@ -9,6 +9,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -20,6 +21,8 @@ type DNSPublisher interface {
 	// CheckZone tries a zone's settings without changing the zone.
 	CheckZone(ctx context.Context, spec cluster.DNSZoneSpec) error
 	DescribeNames(snap *store.Snapshot) []cluster.DNSName
+	// Reclaim takes a name of a zone back from a standby.
+	Reclaim(ctx context.Context, zone, name string) error
 }
 
 // DNS describes the zones and names. Only the leader knows the leases.
@@ -59,6 +62,11 @@ func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) erro
 		}
 		if spec.Provider == cluster.ProviderCloudflare { // an older leader would take it for route53
 			if err := tx.RequireLevel(cluster.Level4, "provider cloudflare"); err != nil {
+				return err
+			}
+		}
+		if spec.Standby { // an older leader would serve at once
+			if err := tx.RequireLevel(cluster.StandbyFeature.Level, cluster.StandbyFeature.Name); err != nil {
 				return err
 			}
 		}
@@ -117,6 +125,42 @@ func (c *Control) RemoveDNSZone(ctx context.Context, name string, force bool) er
 		tx.Write(store.Delete(zone))
 		return nil
 	})
+}
+
+// ReclaimDNSName makes this swarm serve a name that a standby has taken over.
+func (c *Control) ReclaimDNSName(ctx context.Context, name string) error {
+	name, zone, err := c.CheckReclaim(ctx, name)
+	if err != nil {
+		return err
+	}
+
+	m, err := c.ActiveManager()
+	if err != nil {
+		return err
+	}
+	if err := m.DNS.Reclaim(ctx, zone, name); err != nil {
+		return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("cannot reclaim %s: %s", name, err))
+	}
+	return nil
+}
+
+// CheckReclaim returns the canonical form of a name and its zone, if [Control.ReclaimDNSName] may be tried.
+func (c *Control) CheckReclaim(ctx context.Context, text string) (name, zone string, err error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return "", "", err
+	}
+
+	name, _ = httproute.ParseHostPattern(text) // no service has an invalid name
+	switch z := snap.DNSZoneOf(name); {
+	case z == nil || len(snap.ServicesByDNSName()[name]) == 0:
+		return "", "", errdefs.ErrNotFound.WithMessage(fmt.Sprintf("DNS name %q not found: see 'shoal dns ls'", text))
+	case z.Spec.Standby:
+		return "", "", errdefs.ErrFailedPrecondition.WithMessage(
+			"this cluster is the standby for " + name + ": run the command on the primary cluster")
+	default:
+		return name, z.ID, nil
+	}
 }
 
 // checkNoZoneUses returns an error if a zone's key is in the secret with this name.

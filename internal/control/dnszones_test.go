@@ -40,6 +40,19 @@ func TestAZoneIsStoredOnlyIfItCanWork(t *testing.T) {
 	}
 }
 
+func TestAStandbyNeedsEveryManager(t *testing.T) {
+	for level, isStored := range map[int]bool{cluster.Level6: false, cluster.Level7: true} {
+		c, s := newEdgeControl(t, level)
+		barrier := func(context.Context) error { return nil }
+		c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{}})
+
+		err := c.PutDNSZone(t.Context(), cluster.DNSZoneSpec{Name: "a.test", Provider: "route53", Standby: true})
+		if got := s.Snapshot().DNSZoneOf("a.test") != nil; got != isStored || (err == nil) != isStored {
+			t.Errorf("level %d: got stored=%t and %v, want stored=%t", level, got, err, isStored)
+		}
+	}
+}
+
 func TestAFloatingAddressNeedsEveryManager(t *testing.T) {
 	for level, want := range map[int]int{cluster.Level2: 0, cluster.Level3: 1} {
 		c, s := newEdgeControl(t, level)

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -65,7 +64,7 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 		isIdle := s.Spec.Mode.Replicated != nil && s.Replicas() == 0 &&
 			!slices.ContainsFunc(slices.Collect(tx.TasksByService(s.ID)), tx.MayBeRunning) &&
 			countCommands(tx.Snapshot, s.ID) == 0
-		if len(command.Entrypoint)+len(command.Args) == 0 && !isIdle && hasWritableData(&inForce.Spec.TaskTemplate) {
+		if len(command.Entrypoint)+len(command.Args) == 0 && !isIdle && cluster.HasWritableData(&inForce.Spec.TaskTemplate) {
 			return invalidArgument("service %s has a volume, which a second copy of its program could damage: "+
 				"name a command", s.Spec.Name)
 		}
@@ -164,12 +163,6 @@ func checkCommand(c shoalapi.Command) error {
 	}
 
 	return nil
-}
-
-func hasWritableData(t *swarm.TaskSpec) bool {
-	return slices.ContainsFunc(t.ContainerSpec.Mounts, func(m mount.Mount) bool {
-		return !m.ReadOnly && m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage
-	})
 }
 
 func countCommands(snap *store.Snapshot, service string) (n int) {

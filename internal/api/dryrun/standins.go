@@ -196,6 +196,19 @@ func (s standIn) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) error
 	return err
 }
 
+func (s standIn) ReclaimDNSName(ctx context.Context, name string) error {
+	name, _, err := s.CheckReclaim(ctx, name)
+	if err == nil {
+		s.outside.add(shoalapi.DryRunChange{
+			Kind:   "DNS name",
+			Name:   name,
+			Action: "reclaim",
+			Notes:  []string{"This cluster's addresses would replace a standby's. Not checked: whether a task runs here."},
+		})
+	}
+	return err
+}
+
 // followStandIn notes the deploys that a change of a Git deployment would start.
 type followStandIn struct {
 	*stacks.Controller

@@ -104,6 +104,8 @@ func (mockNode) ForgetLogs(context.Context, []string) (logquery.Forgotten, error
 
 func (mockNode) CheckZone(context.Context, cluster.DNSZoneSpec) error { return nil }
 
+func (mockNode) Reclaim(context.Context, string, string) error { return nil }
+
 func (mockNode) DescribeNames(*store.Snapshot) []cluster.DNSName {
 	return newSample[[]cluster.DNSName]()
 }

@@ -15,6 +15,8 @@ type DNS interface {
 	PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) error
 	// RemoveDNSZone returns Conflict while the zone has records of the swarm, unless force is set.
 	RemoveDNSZone(ctx context.Context, name string, force bool) error
+	// ReclaimDNSName takes a name back from a standby cluster.
+	ReclaimDNSName(ctx context.Context, name string) error
 }
 
 func (a *api) dnsRoutes() []route {
@@ -29,6 +31,8 @@ func (a *api) dnsRoutes() []route {
 		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader().previewable().
 			describe("removeDNSZone", "Removes a DNS zone").
 			query(boolParam("force", "Removes the zone even if it has records of the swarm")),
+		post(shoalapi.PathDNSReclaim, with(a.reclaimDNSName)).onLeader().previewable().
+			describe("reclaimDNSName", "Takes a DNS name back from a standby cluster"),
 	}
 }
 
@@ -50,4 +54,8 @@ func (a *api) putDNSZone(c *call) error {
 
 func (a *api) removeDNSZone(c *call) error {
 	return a.DNS.RemoveDNSZone(c.Context(), c.pathParam, c.queryBool("force"))
+}
+
+func (a *api) reclaimDNSName(c *call) error {
+	return a.DNS.ReclaimDNSName(c.Context(), c.pathParam)
 }

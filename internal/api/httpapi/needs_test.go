@@ -31,7 +31,7 @@ func TestNeedsOf(t *testing.T) {
 			POST /shoal/v1/alerts/silences, DELETE /shoal/v1/alerts/silences/x,
 			POST /shoal/v1/edge/enable, POST /shoal/v1/edge/disable,
 			POST /shoal/v1/follows/x, POST /shoal/v1/follows/x/sync, DELETE /shoal/v1/follows/x,
-			POST /shoal/v1/dns/zones, DELETE /shoal/v1/dns/zones/x?force=true,
+			POST /shoal/v1/dns/zones, DELETE /shoal/v1/dns/zones/x?force=true, POST /shoal/v1/dns/names/x/reclaim,
 			POST /shoal/v1/team/serve, POST /shoal/v1/team/stop, POST /shoal/v1/team/create, POST /shoal/v1/team/reset,
 			POST /shoal/v1/team/reset-second-factor, POST /shoal/v1/team/second-factor-policy,
 			POST /shoal/v1/team/grant, POST /shoal/v1/team/remove, POST /v1.56/shoal/v1/team/logout`},

@@ -118,7 +118,8 @@ const (
 	PathDNS         = Prefix + "/dns"
 	PathDNSZones    = Prefix + "/dns/zones"
 
-	PathDNSZone Pattern = Prefix + "/dns/zones/{id}"
+	PathDNSZone    Pattern = Prefix + "/dns/zones/{id}"
+	PathDNSReclaim Pattern = Prefix + "/dns/names/{id}/reclaim"
 )
 
 // Logs, metrics and alerts.

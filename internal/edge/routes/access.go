@@ -98,7 +98,7 @@ func addAccess(c *httproute.Config, snap *store.Snapshot) {
 		}
 	}
 
-	isRestored := listRestoredStacks(snap)
+	isRestored := ListRestoredStacks(snap)
 	for _, s := range c.Services {
 		if snap.Maintenance(s.Stack) == nil && !isRestored[s.Stack] {
 			continue
@@ -117,8 +117,8 @@ func addAccess(c *httproute.Config, snap *store.Snapshot) {
 	}
 }
 
-// listRestoredStacks returns the set of stacks whose services a restore may have stopped.
-func listRestoredStacks(snap *store.Snapshot) map[string]bool {
+// ListRestoredStacks returns the set of stacks whose services a restore may have stopped.
+func ListRestoredStacks(snap *store.Snapshot) map[string]bool {
 	stacks := map[string]bool{}
 	for _, kind := range []cluster.Kind{cluster.KindStack, cluster.KindVolume} {
 		for o := range snap.OfKind(kind) {

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/edge/routes"
 )
 
 const (
@@ -39,6 +40,8 @@ func intentsFor(snap *store.Snapshot, zone string) map[string]intent {
 		case !isPublished && len(intents) >= maxNames:
 		case slices.ContainsFunc(byName[name], func(s *cluster.Service) bool { return runsTask(snap, s) }):
 			intents[name] = serve
+		case slices.ContainsFunc(byName[name], func(s *cluster.Service) bool { return isPausedByPlan(snap, s) }):
+			intents[name] = pause
 		default:
 			intents[name] = idle
 		}
@@ -60,6 +63,26 @@ func runsTask(snap *store.Snapshot, svc *cluster.Service) bool {
 		}
 	}
 	return false
+}
+
+// isPausedByPlan reports whether the service is expected to be without tasks for now, so that this is no failure.
+func isPausedByPlan(snap *store.Snapshot, svc *cluster.Service) bool {
+	stack := svc.Spec.Labels[cluster.LabelStack]
+	return svc.Gap.IsOpen() || snap.Maintenance(stack) != nil || routes.ListRestoredStacks(snap)[stack]
+}
+
+// listNamesWithData returns the set of names that have a service which, or whose stack, can write to a volume.
+func listNamesWithData(snap *store.Snapshot) map[string]bool {
+	writes := func(s *cluster.Service) bool { return cluster.HasWritableData(&s.Spec.TaskTemplate) }
+
+	names := map[string]bool{}
+	for name, services := range snap.ServicesByDNSName() {
+		names[name] = slices.ContainsFunc(services, func(s *cluster.Service) bool {
+			stack := s.Spec.Labels[cluster.LabelStack]
+			return writes(s) || (stack != "" && slices.ContainsFunc(snap.StackServices(stack), writes))
+		})
+	}
+	return names
 }
 
 // siteAddrs returns the addresses to publish, sorted: at least one, or an error.

@@ -43,6 +43,7 @@ type zoneKeeper struct {
 	*Publisher
 	spec cluster.DNSZoneSpec
 
+	reclaims  chan reclaimRequest
 	recording sync.Mutex // keeps parallel batches from conflicting in the store
 
 	mu      sync.Mutex
@@ -54,7 +55,18 @@ func newZoneKeeper(p *Publisher, spec cluster.DNSZoneSpec) *zoneKeeper {
 	if spec.TTL < time.Second { // the API stores no such record, but it would crash each leader in turn
 		spec.TTL = time.Minute
 	}
-	return &zoneKeeper{Publisher: p, spec: spec, names: map[string]nameState{}}
+	return &zoneKeeper{
+		Publisher: p,
+		spec:      spec,
+		reclaims:  make(chan reclaimRequest),
+		names:     map[string]nameState{},
+	}
+}
+
+// reclaimRequest asks for a round that takes a name back from a standby.
+type reclaimRequest struct {
+	name   string
+	result chan<- error // capacity 1
 }
 
 // round holds the inputs of one renewal of all names.
@@ -62,6 +74,7 @@ type round struct {
 	began   time.Time
 	self    lease
 	intents map[string]intent
+	hasData map[string]bool // by name; only a standby has it
 }
 
 func (k *zoneKeeper) run(ctx context.Context) {
@@ -80,9 +93,23 @@ func (k *zoneKeeper) run(ctx context.Context) {
 
 		select {
 		case <-time.After(min(time.Until(due), pollInterval)):
+		case request := <-k.reclaims:
+			request.result <- k.reclaimName(ctx, request.name)
 		case <-ctx.Done():
 		}
 	}
+}
+
+// reclaimName runs a round that ends a standby's claim on the name.
+func (k *zoneKeeper) reclaimName(ctx context.Context, name string) error {
+	intents := intentsFor(k.Store.Snapshot(), k.spec.Name)
+	if intents[name] != serve {
+		return errors.New("this cluster runs no task for the name")
+	}
+
+	intents[name] = reclaim
+	err := k.runRound(ctx, intents)
+	return cmp.Or(k.stateOf(name).failure, err)
 }
 
 // untilNextRound returns a time with jitter, so that two sites do not keep writing at the same moment.
@@ -108,6 +135,9 @@ func (k *zoneKeeper) runRound(ctx context.Context, intents map[string]intent) er
 	}
 
 	r := round{began: time.Now(), self: k.ownLease(ctx), intents: intents}
+	if k.spec.Standby {
+		r.hasData = listNamesWithData(k.Store.Snapshot())
+	}
 	names := slices.Sorted(maps.Keys(intents))
 
 	var group errgroup.Group
@@ -134,7 +164,12 @@ func (k *zoneKeeper) ownLease(ctx context.Context) lease {
 	defer k.mu.Unlock()
 
 	k.addrErr = err
-	return lease{holder: holderOf(k.spec.Site, snap.Swarm()), ttl: k.spec.TTL, addrs: addrs}
+	return lease{
+		holder:    holderOf(k.spec.Site, snap.Swarm()),
+		ttl:       k.spec.TTL,
+		isStandby: k.spec.Standby,
+		addrs:     addrs,
+	}
 }
 
 // splitIntoBatches gives each new or failing name a batch of its own, since one refusal fails a whole batch.
@@ -201,8 +236,10 @@ func (k *zoneKeeper) editZone(ctx context.Context, r round, names []string) ([]v
 
 		setsByName := slices.Collect(slices.Chunk(sets, len(keys)/len(names)))
 		for i, name := range names {
-			s := k.stateOf(name)
-			next, changes := s.view.plan(r.self, r.intents[name], setsByName[i], s.observedTime(r))
+			s, self := k.stateOf(name), r.self
+			self.hasData = r.hasData[name]
+
+			next, changes := s.view.plan(self, r.intents[name], setsByName[i], s.observedTime(r))
 			views[i] = next
 			all = append(all, changes...)
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // addrsPerValue keeps a value within the 255 bytes of a TXT string. A longer lease takes several values.
-const addrsPerValue = 4
+const addrsPerValue = 3
 
 // holder identifies the writer of a lease. Only swarm counts, since a site's name may change or repeat.
 type holder struct {
@@ -30,14 +30,21 @@ func holderOf(site string, s *cluster.Swarm) holder {
 // lease is a site's claim to have its addresses under a name. Other swarms, of any version, read it as a TXT value:
 //
 //	site=paris swarm=5f3a09c1 n=17 ttl=60 state=up addrs=192.0.2.1,2001:db8::1
+//	site=berlin swarm=0c77e2b4 n=9 ttl=60 state=idle reason=waiting role=standby data=1 addrs=
 type lease struct {
 	holder
 	// renewals makes each value differ from the last. It may wrap.
 	renewals uint16
 	ttl      time.Duration
-	// up is false while the site runs no task for the name. Its addresses may then be removed.
-	up    bool
-	addrs []netip.Addr
+	// up is false while the site does not serve the name. Its addresses may then be removed.
+	up bool
+	// reason says why the site is not up, unless that is a failure. Version 0.5 ignores this and the next three fields.
+	reason    string
+	isStandby bool
+	// hasClaim is set while a standby has taken the name over, and hasData if its stack has writable volumes.
+	hasClaim bool
+	hasData  bool
+	addrs    []netip.Addr
 }
 
 // renewalInterval returns the longest time between two renewals.
@@ -68,8 +75,8 @@ func (l lease) encode() (values []string) {
 		state = "up"
 	}
 
-	prefix := fmt.Sprintf("site=%s swarm=%s n=%d ttl=%d state=%s addrs=",
-		l.site, l.swarm, l.renewals, l.ttl/time.Second, state)
+	prefix := fmt.Sprintf("site=%s swarm=%s n=%d ttl=%d state=%s%s addrs=",
+		l.site, l.swarm, l.renewals, l.ttl/time.Second, state, l.encodeOptionalFields())
 	if len(l.addrs) == 0 {
 		return []string{prefix}
 	}
@@ -78,6 +85,23 @@ func (l lease) encode() (values []string) {
 		values = append(values, prefix+strings.Join(formatAddrs(addrs), ","))
 	}
 	return values
+}
+
+// encodeOptionalFields returns the fields that are not zero, each after a space.
+func (l lease) encodeOptionalFields() (fields string) {
+	if l.reason != "" {
+		fields += " reason=" + l.reason
+	}
+	if l.isStandby {
+		fields += " role=standby"
+	}
+	if l.hasData {
+		fields += " data=1"
+	}
+	if l.hasClaim {
+		fields += " claim=1"
+	}
+	return fields
 }
 
 // parseLease reads a TXT value, and reports whether it is a lease. It ignores unknown fields.
@@ -96,6 +120,11 @@ func parseLease(value string) (lease, bool) {
 		ttl:      min(time.Duration(seconds)*time.Second, cluster.MaxDNSTTL),
 		up:       fields["state"] != "idle",
 		addrs:    parseAddrs(strings.Split(fields["addrs"], ",")),
+
+		reason:    fields["reason"],
+		isStandby: fields["role"] == "standby",
+		hasData:   fields["data"] == "1",
+		hasClaim:  fields["claim"] == "1",
 	}
 
 	return l, l.site != "" && l.swarm != "" && l.ttl > 0

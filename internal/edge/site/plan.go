@@ -20,8 +20,12 @@ type intent int
 const (
 	withdraw intent = iota // no service has the name now
 	idle                   // its services run no task
+	pause                  // they run no task, as planned
 	serve
+	reclaim // serve, and take the name back from a standby at once
 )
+
+func (i intent) hasTasks() bool { return i == serve || i == reclaim }
 
 // sighting is a lease with what this leader has observed of it. No two sites compare their clocks.
 type sighting struct {
@@ -34,8 +38,10 @@ type sighting struct {
 
 func (s sighting) state() string {
 	switch {
-	case s.unchanged >= s.lifetime():
+	case s.isExpired():
 		return cluster.LeaseExpired
+	case s.reason == reasonWaiting:
+		return cluster.LeaseWaiting
 	case !s.up:
 		return cluster.LeaseIdle
 	case s.witnessed:
@@ -44,7 +50,9 @@ func (s sighting) state() string {
 	return cluster.LeaseFound
 }
 
-func (s sighting) serving() bool { return s.up && s.unchanged < s.lifetime() }
+func (s sighting) isExpired() bool { return s.unchanged >= s.lifetime() }
+
+func (s sighting) serving() bool { return s.up && !s.isExpired() }
 
 // view holds a name's records after a round. It is immutable, and the zero value precedes the first round.
 type view struct {
@@ -54,13 +62,20 @@ type view struct {
 	addrs  []netip.Addr
 	// leaseLost means that the zone lacked the lease that the previous round wrote.
 	leaseLost bool
+	// unserved is the time since another site that is responsible for the name last renewed its lease, and healthy
+	// the time since this site's tasks run. Both are observed time, as in a sighting.
+	unserved time.Duration
+	healthy  time.Duration
 }
 
 // plan returns the changes of one round, and the view once they are applied. It is pure. self has the site's addresses,
 // or none if they are unknown; sets belong to [keysOf]; and elapsed is the time by which unchanged leases have aged.
 func (v view) plan(self lease, want intent, sets []dnszone.Set, elapsed time.Duration) (view, []dnszone.Change) {
 	next, foreign := v.observe(self.holder, sets, elapsed)
-	next.renew(self, want)
+	if want.hasTasks() && (v.own.up || v.own.reason == reasonWaiting) {
+		next.healthy = v.healthy + elapsed
+	}
+	next.renew(next.decide(self, want), want)
 
 	texts := slices.AppendSeq(foreign, maps.Keys(next.others))
 	if want != withdraw {
@@ -89,6 +104,7 @@ func (v view) observe(self holder, sets []dnszone.Set, elapsed time.Duration) (n
 		others: map[string]sighting{},
 		addrs:  parseAddrs(slices.Concat(sets[1].Values, sets[2].Values)),
 	}
+	next.unserved = v.unserved + elapsed
 
 	for _, value := range sets[0].Values {
 		l, ok := parseLease(value)
@@ -97,17 +113,42 @@ func (v view) observe(self holder, sets []dnszone.Set, elapsed time.Duration) (n
 			foreign = append(foreign, value)
 		case l.swarm == self.swarm:
 			l.addrs = union(l.addrs, next.own.addrs)
+			l.hasClaim = l.hasClaim || next.own.hasClaim
 			next.own = l
 		case known:
 			seen.unchanged += elapsed
 			next.others[value] = seen
 		default:
 			next.others[value] = sighting{lease: l, witnessed: v.rounds > 0}
+			if next.others[value].isResponsible() {
+				next.unserved = 0
+			}
 		}
 	}
 
 	next.leaseLost = v.rounds > 0 && next.own.swarm != self.swarm
 	return next, foreign
+}
+
+// decide returns the own lease with its state for this round.
+func (v *view) decide(self lease, want intent) lease {
+	var mayServe bool
+	if self.isStandby {
+		self = v.decideAsStandby(self, want)
+		mayServe = self.hasClaim
+	} else {
+		mayServe = !v.endClaims(self.ttl, want)
+	}
+
+	switch {
+	case want == pause:
+		self.reason = reasonPlanned
+	case want.hasTasks() && mayServe:
+		self.up = true
+	case want.hasTasks():
+		self.reason = reasonWaiting
+	}
+	return self
 }
 
 // renew replaces the own lease, and updates the addresses to match all leases.
@@ -116,12 +157,11 @@ func (v *view) renew(self lease, want intent) {
 		self.addrs = v.own.addrs
 	}
 	self.renewals = v.own.renewals + 1
-	self.up = want == serve
 
 	// A name without addresses helps no client, and resolvers would cache its absence.
 	if addrs := v.liveAddrs(self); len(addrs) > 0 || want == withdraw {
 		v.addrs = addrs
-	} else if len(v.addrs) == 0 {
+	} else if len(v.addrs) == 0 && !self.isStandby {
 		v.addrs = self.addrs
 	}
 
@@ -166,8 +206,13 @@ func (v view) lowestTTL() time.Duration {
 	return ttl
 }
 
-// untilExpiry returns the time until the next lease of another site expires, or limit if that is less.
+// untilExpiry returns the time until the next lease of another site expires or this standby takes over, or limit if
+// that is less.
 func (v view) untilExpiry(limit time.Duration) time.Duration {
+	if delay := takeoverDelay(v.own.ttl); v.own.isStandby && v.unserved < delay {
+		limit = min(limit, delay-v.unserved)
+	}
+
 	for _, s := range v.others {
 		if s.serving() {
 			limit = min(limit, s.lifetime()-s.unchanged)
@@ -200,6 +245,9 @@ func (v view) describe(age time.Duration) (out cluster.DNSName) {
 			Addresses: formatAddrs(intersection(s.addrs, v.addrs)),
 			State:     s.state(),
 			Unchanged: s.unchanged + age,
+			Standby:   s.isStandby,
+			TookOver:  s.hasClaim,
+			HasData:   s.hasData,
 		})
 	}
 

@@ -3,6 +3,7 @@
 //
 // Sites never talk to each other. Each renews a lease in the zone, and removes the addresses of a lease that it has
 // seen unchanged for too long. The zone is the witness, so sites that are cut off from each other both stay in it.
+// A standby publishes its addresses only while no other site serves the name; see standby.go.
 package site
 
 import (
@@ -21,6 +22,9 @@ import (
 	"shoal.dev/shoal/internal/edge/dnszone/rfc2136"
 	"shoal.dev/shoal/internal/edge/dnszone/webhook"
 )
+
+// reclaimTimeout covers a round that is under way, and the one that follows.
+const reclaimTimeout = 3 * operationTimeout
 
 // Publisher publishes the names of one swarm. It is safe for concurrent use once its fields are set.
 type Publisher struct {
@@ -127,6 +131,32 @@ func (p *Publisher) CheckZone(ctx context.Context, spec cluster.DNSZoneSpec) err
 
 	_, err = provider.Read(ctx, []dnszone.Key{{Name: spec.Name, Type: dnszone.TXT}})
 	return err
+}
+
+// Reclaim takes a name back from a standby. It returns once the zone has this site's addresses in place of the
+// standby's.
+func (p *Publisher) Reclaim(ctx context.Context, zone, name string) error {
+	k, ok := p.keepers.Load(zone)
+	if !ok {
+		return errors.New("the leader has not read the zone yet: try again")
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, reclaimTimeout)
+	defer cancel()
+
+	result := make(chan error, 1)
+	select {
+	case k.(*zoneKeeper).reclaims <- reclaimRequest{name, result}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // DescribeNames returns the names that services ask for or that await withdrawal, sorted. Only the leader knows their

@@ -265,6 +265,7 @@ func TestLeaseFormat(t *testing.T) {
 
 	longest := lease{holder: holder{strings.Repeat("s", 32), l.swarm}, renewals: math.MaxUint16, ttl: cluster.MaxDNSTTL}
 	longest.addrs = slices.Repeat(parseAddrs([]string{"2001" + strings.Repeat(":ffff", 7)}), cluster.MaxSiteAddresses)
+	longest.reason, longest.isStandby, longest.hasData, longest.hasClaim = reasonWaiting, true, true, true
 	for _, value := range longest.encode() {
 		if len(value) > 255 {
 			t.Errorf("%d bytes: %s", len(value), value)
@@ -272,15 +273,16 @@ func TestLeaseFormat(t *testing.T) {
 	}
 }
 
-// FuzzPlan checks that no TXT value takes a serving site out of the zone, or makes its rounds spin.
+// FuzzPlan checks that no TXT value takes a site that insists on its name out of the zone, or makes its rounds spin.
 func FuzzPlan(f *testing.F) {
 	f.Add(sampleLease)
 	f.Add("site=a swarm=b ttl=1 state=idle addrs=192.0.2.1,,x")
+	f.Add("site=b swarm=b ttl=1 state=up role=standby claim=1 addrs=")
 	f.Fuzz(func(t *testing.T, value string) {
 		self := lease{holder: holder{"a", "a"}, ttl: testTTL, addrs: []netip.Addr{netip.MustParseAddr(parisAddr)}}
 		var v view
 		for range 3 {
-			v, _ = v.plan(self, serve, []dnszone.Set{{Values: []string{value}}, {}, {}}, testTTL)
+			v, _ = v.plan(self, reclaim, []dnszone.Set{{Values: []string{value}}, {}, {}}, testTTL)
 			if !slices.Equal(v.addrs, self.addrs) || v.untilExpiry(testTTL) <= 0 || !v.describe(0).Sites[0].Self {
 				t.Fatalf("%+v", v)
 			}

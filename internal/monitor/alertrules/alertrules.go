@@ -48,6 +48,7 @@ func builtIns() []Rule {
 		builtIn("site-certificate", warning, 10*minute, "a site gets no new certificate", siteCertificates),
 		builtIn("dns-lease", warning, minute, "a DNS name cannot be published", eachService(leaseFailed)),
 		builtIn("site-lost", critical, minute, "another cluster's DNS lease has expired", eachService(siteLost)),
+		builtIn("site-standby", critical, atOnce, "a standby cluster serves a DNS name", eachService(standbyTookOver)),
 		builtIn("floating-address", critical, minute/2, "the leader cannot hold an address", floatingAddresses),
 		builtIn("balancer", warning, 2*minute, "the load balancer lacks a port", eachService(balancerLacksPort)),
 		builtIn("cloud", warning, 5*minute, "AWS or the balancer's webhook fails", cloudFailed),

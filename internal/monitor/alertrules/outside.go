@@ -62,6 +62,24 @@ func siteLost(w *World, s *service) Verdict {
 	return verdict
 }
 
+func standbyTookOver(w *World, s *service) Verdict {
+	verdict := fine("is served by the primary cluster again")
+	for _, name := range w.publishedNames(s) {
+		if standby, ok := name.FindTakeover(); ok {
+			return problem("is served by the standby cluster %s", standby.Site).
+				because("the primary cluster had stopped serving " + name.Name + ". " + standby.ExplainReturn(name.Name))
+		}
+
+		if len(name.Sites) == 0 { // this leader has not read the zone yet
+			return unknown()
+		}
+		if slices.ContainsFunc(name.Sites, func(site cluster.DNSSite) bool { return site.HasData }) {
+			verdict = fine("is served by the primary cluster again, but the standby's volumes may have newer data")
+		}
+	}
+	return verdict
+}
+
 // findLostSite returns a site whose leases have all expired, or "". A recovered swarm has a second lease.
 func findLostSite(leases []cluster.DNSSite) string {
 	for _, l := range leases {

@@ -38,7 +38,12 @@ func TestDNSRules(t *testing.T) {
 	observe("", cluster.LeaseExpired, cluster.LeaseRenewed)
 	f.expect()
 
+	observe("", cluster.LeaseRenewed)
+	f.signals.Outside.Names[www].Sites[0].TookOver = true
+	f.expect("site-standby: is served by the standby cluster berlin")
+
 	observe("")
+	wantUnknown(standbyTookOver)
 	wantUnknown(leaseFailed)
 	wantUnknown(siteLost)
 	observe("", cluster.LeaseFound)

@@ -1,5 +1,5 @@
-// Package dns adds `dns add`, `rm`, `zones` and `ls`, which manage the zones in which the swarm publishes its
-// services' names. The daemon checks all settings.
+// Package dns adds `dns add`, `rm`, `reclaim`, `zones` and `ls`, which manage the zones in which the swarm publishes
+// its services' names. The daemon checks all settings.
 package dns
 
 import (
@@ -32,7 +32,7 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 		Args:  cli.NoArgs,
 		RunE:  command.ShowHelp(dockerCLI.Err()),
 	}
-	parent.AddCommand(newAddCommand(dockerCLI), newRemoveCommand(dockerCLI))
+	parent.AddCommand(newAddCommand(dockerCLI), newRemoveCommand(dockerCLI), newReclaimCommand(dockerCLI))
 	parent.AddCommand(newListCommand(dockerCLI), newZonesCommand(dockerCLI))
 
 	for _, cmd := range append([]*cobra.Command{parent}, parent.Commands()...) {
@@ -79,6 +79,7 @@ and "" resets an option.`,
 		"Publish this `list` of addresses, or a host name's addresses, instead of the managers' addresses")
 	flags.String("ttl", "",
 		"The `duration` for which records are cached, and a failed cluster stays in DNS (default 1m)")
+	flags.Bool("standby", false, "Publish this cluster's addresses only while no other cluster serves the name")
 	return cmd
 }
 
@@ -93,6 +94,12 @@ func runAdd(ctx context.Context, dockerCLI command.Cli, zone string, flags *pfla
 
 	if strings.EqualFold(spec.Provider, cluster.ProviderCloudflare) { // an older leader would call it invalid
 		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "provider cloudflare"); err != nil {
+			return err
+		}
+	}
+
+	if spec.Standby { // an older leader would ignore it
+		if _, err := daemon.CheckFeature(ctx, dockerCLI, cluster.StandbyFeature); err != nil {
 			return err
 		}
 	}
@@ -133,6 +140,8 @@ func applyFlags(spec *cluster.DNSZoneSpec, flags *pflag.FlagSet) (err error) {
 			spec.Site = value
 		case "address":
 			spec.Addresses = f.Value.(pflag.SliceValue).GetSlice()
+		case "standby":
+			spec.Standby = value == "true"
 		case "ttl":
 			spec.TTL, err = parseTTL(value)
 		}
@@ -178,4 +187,26 @@ func newRemoveCommand(dockerCLI command.Cli) *cobra.Command {
 
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Leave the swarm's DNS records in the zone")
 	return cmd
+}
+
+func newReclaimCommand(dockerCLI command.Cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "reclaim NAME [NAME...]",
+		Short: "Take DNS names back from a standby cluster",
+		Long: `Take DNS names back from a standby cluster that has taken them over.
+
+Run the command on the primary cluster. It copies no data: what visitors have
+written to the standby's volumes stays there.`,
+		Args: cli.RequiresMinArgs(1),
+		RunE: func(cmd *cobra.Command, names []string) error {
+			for _, name := range names {
+				path := shoalapi.PathDNSReclaim.For(name)
+				if err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, struct{}{}, nil); err != nil {
+					return daemon.ExplainOldManager(err, cluster.StandbyFeature.Name)
+				}
+				fmt.Fprintln(dockerCLI.Out(), name)
+			}
+			return nil
+		},
+	}
 }

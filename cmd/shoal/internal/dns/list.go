@@ -16,6 +16,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
+const standbyMark = " (standby)"
+
 func newListCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := newTableCommand(dockerCLI, func(s *cluster.DNSStatus) []cluster.DNSName { return s.Names }, printNames)
 	cmd.Use = "ls [OPTIONS]"
@@ -64,6 +66,9 @@ func printZones(w io.Writer, zones []cluster.DNSZoneSpec) {
 	printRow(table, "ZONE", "PROVIDER", "SERVER", "SITE", "TTL", "ADDRESSES")
 	for _, z := range zones {
 		addrs := cmp.Or(strings.Join(z.Addresses, ", "), "automatic")
+		if z.Standby {
+			z.Site += standbyMark
+		}
 		printRow(table, z.Name, z.Provider, z.Server, z.Site, fmt.Sprintf("%.0fs", z.TTL.Seconds()), addrs)
 	}
 	table.Flush()
@@ -77,6 +82,9 @@ func printNames(w io.Writer, names []cluster.DNSName) {
 
 	for _, n := range names {
 		for _, s := range n.Sites {
+			if s.Standby {
+				s.Site += standbyMark
+			}
 			if s.Self {
 				s.Site += " *" // as in `node ls`
 			}
@@ -88,6 +96,10 @@ func printNames(w io.Writer, names []cluster.DNSName) {
 		}
 		if n.Problem != "" {
 			problems = append(problems, daemon.Printable(n.Name+": "+n.Problem))
+		}
+		if s, ok := n.FindTakeover(); ok {
+			problems = append(problems,
+				daemon.Printable(fmt.Sprintf("%s: %s has taken over. %s", n.Name, s.Site, s.ExplainReturn(n.Name))))
 		}
 	}
 	table.Flush()
@@ -101,7 +113,7 @@ func describeLease(s cluster.DNSSite) string {
 	switch s.State {
 	case cluster.LeaseIdle:
 		return "no running task"
-	case cluster.LeaseExpired:
+	case cluster.LeaseExpired, cluster.LeaseWaiting:
 		return s.State
 	}
 	return fmt.Sprintf("%s %s ago", s.State, s.Unchanged.Round(time.Second))

@@ -46,7 +46,7 @@ var changingCommands = []struct {
 	{group: "backup", names: "create update rm"},
 	{group: "edge", names: "enable disable"},
 	{group: "edge cert", names: "add rm"},
-	{group: "dns", names: "add rm"},
+	{group: "dns", names: "add reclaim rm"},
 	{group: "registry", names: "login logout"},
 	{group: "alert", names: "test"},
 	{group: "alert rule", names: "create update rm"},

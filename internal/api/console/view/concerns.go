@@ -12,8 +12,8 @@ import (
 
 // factRules lists the alert rules that state a fact which no row shows. Others watch a figure that may soon fall.
 var factRules = []string{
-	"managers", "clock", "certificate", "site-certificate", "dns-lease", "site-lost", "floating-address", "balancer",
-	"cloud", "receiver-failed", "backup-protection",
+	"managers", "clock", "certificate", "site-certificate", "dns-lease", "site-lost", "site-standby",
+	"floating-address", "balancer", "cloud", "receiver-failed", "backup-protection",
 }
 
 // volumeRules holds the alert rule for each kind of [cluster.VolumeProblem].
