@@ -152,7 +152,10 @@ FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pic
 
 test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/rest-server ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
-	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)'
+	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)'
+
+test-affected: ## the long tests that your changes can affect: SINCE=origin/main
+	@$(MAKE) --no-print-directory test-long SINCE='$(or $(SINCE),origin/main)'
 
 ##@ Long tests, with their figures
 

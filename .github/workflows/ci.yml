@@ -1,5 +1,5 @@
 # The tests need Debian 12's packages and root, hence the container. Its /tmp is a volume, since overlayfs does not
-# work on itself.
+# work on itself. The weekly run takes the long tests.
 name: CI
 
 on:
@@ -7,6 +7,8 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 2 * * 0"
 
 permissions:
   contents: read
@@ -14,7 +16,9 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
+    env:
+      TESTS: ${{ github.event_name == 'schedule' && 'SHOAL_REQUIRE_LAB=1 make test-long' || '.ci/run' }}
     steps:
       - uses: actions/checkout@v6
         with:
@@ -23,7 +27,7 @@ jobs:
       - run: |
           sudo chown -R 0:0 .
           docker run --rm --init --privileged --cgroupns=host -v /tmp -v /lib/modules:/lib/modules:ro \
-            -v "$PWD:/shoal" -w /shoal golang:1.26-bookworm .ci/run
+            -v "$PWD:/shoal" -w /shoal golang:1.26-bookworm sh -c "$TESTS"
 
   laptop:
     strategy:

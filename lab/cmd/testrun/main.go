@@ -31,6 +31,7 @@ const (
 func main() {
 	speed := flag.String("speed", usual, "quick, test, test-ci or test-long")
 	pattern := flag.String("run", "", "run only the tests that match this `expression`, as in go test")
+	base := flag.String("since", "", "run only the tests that the changes since this `commit` can affect")
 	labs := flag.Uint("labs", 0, "run this `number` of labs at once, beside the other packages")
 	flag.Parse()
 
@@ -38,7 +39,7 @@ func main() {
 	defer stop()
 
 	c := newCounter(os.Stdout)
-	if err := run(ctx, c, *speed, *pattern, int(*labs)); err != nil {
+	if err := run(ctx, c, *speed, *pattern, *base, int(*labs)); err != nil {
 		c.addFailure(testKey{pkg: "testrun"}, err.Error())
 	}
 
@@ -60,7 +61,7 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, c *counter, speed, pattern string, labsAtOnce int) error {
+func run(ctx context.Context, c *counter, speed, pattern, base string, labsAtOnce int) error {
 	switch {
 	case speed == quick:
 		return runQuick(ctx, c)
@@ -71,6 +72,19 @@ func run(ctx context.Context, c *counter, speed, pattern string, labsAtOnce int)
 	s, err := readSuite(ctx)
 	if err != nil {
 		return err
+	}
+
+	if base != "" {
+		files, err := listChangedFiles(ctx, base)
+		if err != nil {
+			return err
+		}
+
+		pattern = selectAffected(s.affected, files)
+		if pattern == "" {
+			return fmt.Errorf("%s names no test for the changes since %s, so make test covers them", affectedFile, base)
+		}
+		fmt.Printf("The changes since %s can affect: %s\n", base, pattern)
 	}
 
 	s.race = hasCompiler(ctx)
@@ -133,7 +147,8 @@ func readSuite(ctx context.Context) (suite, error) {
 		}
 	}
 
-	return s, nil
+	s.affected, err = readAffected(packages) // at every speed, so that the file cannot go stale
+	return s, err
 }
 
 // hasCompiler reports whether the C compiler that the race detector needs is installed.

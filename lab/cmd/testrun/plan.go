@@ -29,6 +29,7 @@ type suite struct {
 	ci       testList
 	long     testList
 	alone    testList
+	affected []affectedTests
 	race     bool // the race detector is available
 }
 
