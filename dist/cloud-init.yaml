@@ -1,7 +1,7 @@
 ## template: jinja
 #cloud-config
 # User data that installs Shoal and creates or joins a swarm. Fill in the three values below. The result works in any
-# zone. See docs/guides/zones.md.
+# zone. See docs/guides/high-availability.md.
 
 packages: [ca-certificates, nftables]
 

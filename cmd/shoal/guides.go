@@ -52,12 +52,11 @@ var guides = []struct{ page, commands string }{
 	{"scripts", "compose schema"},
 	{"services", "service"},
 	{"several-swarms", "context"},
-	{"signing-in", "context login, context logout"},
 	{"stacks", "stack, secret, config"},
 	{"swarm", "swarm, node"},
 	{rolesGuide, "console serve, console stop, console user, console grant, console logout, console activity, " +
 		"console 2fa"},
-	{"tokens", "token, console ca"},
+	{"tokens", "token, console ca, context login, context logout"},
 	{"uninstall", "uninstall"},
 	{"upgrading", "upgrade, swarm finish-upgrade"},
 	{"volumes", "volume"},

@@ -156,7 +156,7 @@ var swarmLabels = []LabelInfo{
 	{
 		Name:    "shoal.floating-address",
 		Values:  "List of up to 8 addresses",
-		Summary: "[Floating IP addresses, which the leader holds](../guides/floating-address.md)",
+		Summary: "[Floating IP addresses, which the leader holds](../guides/high-availability.md#floating-ip-address)",
 	},
 	{
 		Name:    "shoal.max-replicas",

@@ -25,7 +25,7 @@ var trafficLabels = []LabelInfo{
 		Name:    "shoal.http.sign-in",
 		Choices: trueOrFalse,
 		Default: "`false`",
-		Summary: "Puts [the team's sign-in](../guides/signing-in.md#put-the-sign-in-before-a-site) before all routes to " +
+		Summary: "Puts [the team's sign-in](../guides/edge.md#put-your-teams-sign-in-before-a-site) before all routes to " +
 			"the service",
 		Part: PartRoutes,
 		Restriction: &Restriction{

@@ -72,14 +72,14 @@ func (b *Book) FileOf(name string) string {
 
 // Has reports whether a reference, which is PAGE or PAGE#SECTION, names a page. It does not check the section.
 func (b *Book) Has(reference string) bool {
-	name, _, _ := strings.Cut(reference, "#")
+	name, _, _ := strings.Cut(followFormerName(reference), "#")
 	return b.findPage(name) != nil
 }
 
 // findPage accepts a page's name, its path in the repository, or the last part of its name. A guide goes before a
 // reference page of the same name.
 func (b *Book) findPage(name string) *page {
-	name = strings.TrimSuffix(strings.TrimPrefix(strings.ToLower(name), "docs/"), ".md")
+	name = normalizeName(name)
 
 	var inFolder *page
 	for _, p := range b.pages {
@@ -93,6 +93,10 @@ func (b *Book) findPage(name string) *page {
 	return inFolder
 }
 
+func normalizeName(name string) string {
+	return strings.TrimSuffix(strings.TrimPrefix(strings.ToLower(name), "docs/"), ".md")
+}
+
 func (b *Book) findFile(file string) *page {
 	if i := slices.IndexFunc(b.pages, func(p *page) bool { return p.file == file }); i >= 0 {
 		return b.pages[i]
@@ -102,7 +106,7 @@ func (b *Book) findFile(file string) *page {
 
 // findSections returns a whole page, or one section with its subsections.
 func (b *Book) findSections(reference string) ([]*section, error) {
-	name, anchor, _ := strings.Cut(reference, "#")
+	name, anchor, _ := strings.Cut(followFormerName(reference), "#")
 	p := b.findPage(name)
 	if p == nil {
 		return nil, fmt.Errorf("the manual has no page %q: run 'shoal docs' for a list", name)
