@@ -16,8 +16,11 @@ check_upgrade() {
 start_newest() {
 	power_on
 	must on 1 sh -e <<-'SCRIPT'
-		echo '/usr /usr none bind,ro' >>/etc/fstab
-		mount /usr
+		# With a line in fstab, the initial RAM disk would look for a device named /usr.
+		printf '%s\n' '[Unit]' 'Before=shoal.service ssh.service' '[Service]' 'Type=oneshot' \
+			'ExecStart=mount -o bind,ro /usr /usr' '[Install]' 'WantedBy=multi-user.target' \
+			>/etc/systemd/system/read-only-usr.service
+		systemctl enable --now read-only-usr
 		echo 'SetEnv PATH=/usr/sbin:/usr/bin:/opt/bin' >/etc/ssh/sshd_config.d/path.conf
 		systemctl restart ssh
 	SCRIPT
