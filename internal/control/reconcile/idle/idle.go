@@ -2,8 +2,8 @@
 // phases package sleep draws, and opens the gaps through which a waking stack's services wait for each other. Package
 // service stops and starts the tasks. See ADR 126.
 //
-// obstacles.go says which stacks cannot sleep, use.go when a stack is idle, needs.go what wakes it, and memory.go
-// whether it fits. The planner has one key, because all stacks share the queue for memory.
+// obstacles.go says which stacks cannot sleep, use.go when a stack is idle, needs.go what wakes it, memory.go
+// whether it fits, and turns.go when it starts. The planner has one key, because all stacks share one queue.
 package idle
 
 import (

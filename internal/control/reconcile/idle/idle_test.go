@@ -318,6 +318,37 @@ func TestStacksWaitForMemoryInOrder(t *testing.T) {
 	h.wantState("c", shoalapi.Asleep, "")
 }
 
+func TestStacksTakeTurnsToStart(t *testing.T) {
+	h := newHarness(t, "a", "b", "c", "d", "e")
+	h.edit = func(r *sleep.Report) { r.FreeMemory = 10_000 * megabyte }
+	plantest.Change(h.Swarm, "n1", func(n *cluster.Node) { n.Description.Resources.NanoCPUs = 1e9 })
+	h.run(time.Minute)
+
+	// No task moves, so each start hangs.
+	for _, want := range []int{2, 4, 5} {
+		for _, stack := range h.stacks {
+			h.isAwaited[stack] = true
+		}
+		h.Plan(observingPlanner{harness: h})
+		h.Settle(service.Planner{})
+		h.Plan(observingPlanner{harness: h})
+
+		started := 0
+		for s := range store.List[*cluster.Service](h.Store.Snapshot()) {
+			if s.Sleep.Is(sleep.Waking) && s.WantsEdge() {
+				started++
+			}
+		}
+		if started != want {
+			t.Errorf("got %d stacks that may start, want %d", started, want)
+		}
+		h.Now = h.Now.Add(10 * time.Second)
+	}
+
+	h.run(0)
+	h.wantState("e", shoalapi.Awake, "")
+}
+
 func TestRandomRequestsNeverExceedTheMemory(t *testing.T) {
 	stacks := []string{"a", "b", "c", "d"}
 	rapid.Check(t, func(rt *rapid.T) {

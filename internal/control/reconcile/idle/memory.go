@@ -40,24 +40,28 @@ func (b *planBuilder) wakeInOrder(requests []wakeRequest) {
 
 	slices.SortStableFunc(requests, func(x, y wakeRequest) int { return x.since.Compare(y.since) })
 	promised, isBackingUp := b.sumWakingStacks()
+	turns := b.countTurns()
 
 	for _, r := range requests {
 		needs := b.sumMemory(r.stack, b.listStarting)
 		nodes := slices.Sorted(maps.Keys(needs))
-		shortage := b.findShortage(needs, promised)
+		shortage, hasTurn := b.findShortage(needs, promised), b.hasFreeTurns(nodes, turns)
 		if r.state().IsForced {
-			shortage = ""
+			shortage, hasTurn = "", true
 		}
 
 		// Backups are all due at one time of the night. They take turns, and so leave the memory to visitors.
 		isBackup := r.cause == sleep.ForBackup
-		mustTakeTurn := isBackup && slices.ContainsFunc(nodes, func(id string) bool { return isBackingUp[id] })
+		if isBackup && slices.ContainsFunc(nodes, func(id string) bool { return isBackingUp[id] }) {
+			hasTurn = false
+		}
 
 		switch {
-		case shortage == "" && !mustTakeTurn:
+		case shortage == "" && hasTurn:
 			b.wake(r)
 			for _, id := range nodes {
 				promised[id] += needs[id]
+				turns[id]++
 				isBackingUp[id] = isBackingUp[id] || isBackup
 			}
 		case isBackup: // no visitor waits, so the stack is not down
@@ -71,7 +75,7 @@ func (b *planBuilder) wakeInOrder(requests []wakeRequest) {
 }
 
 func (b *planBuilder) enqueue(r wakeRequest, shortage string) {
-	b.change("stack "+r.name+" waits for memory", r.sleepers, func(svc *cluster.Service) {
+	b.change("stack "+r.name+" waits for memory or its turn", r.sleepers, func(svc *cluster.Service) {
 		if svc.Sleep != nil {
 			svc.Sleep.Cause, svc.Sleep.WantedAt, svc.Sleep.Shortage = r.cause, r.since, shortage
 		}
