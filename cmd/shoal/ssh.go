@@ -76,9 +76,18 @@ func withSSH(host string) (client.Opt, error) {
 		if multiplex.SharesLogin(conn) {
 			daemon.AllowReadAhead(ctx)
 		}
-		return conn, err
+		return conn, classifyLoginError(err)
 	}
 	return client.WithDialContext(dial), nil
+}
+
+// classifyLoginError returns [os.ErrPermission] if the remote user may not open the daemon's socket, and any other error
+// as it is. The API client would say that no daemon runs. Only text comes from the remote command.
+func classifyLoginError(err error) error {
+	if err != nil && strings.Contains(err.Error(), "connect: permission denied") {
+		return os.ErrPermission
+	}
+	return err
 }
 
 // replaceDialStdio lets `system dial-stdio` serve all the connections of a client that asks for that.

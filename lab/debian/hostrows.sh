@@ -39,11 +39,13 @@ start_testing() {
 	must on 1 sh -e <<-'SCRIPT'
 		useradd --create-home --groups sudo anna
 		echo anna:secret | chpasswd
+		echo '%sudo ALL=(ALL:ALL) ALL' >/etc/sudoers # Debian has that file in the package of the other sudo
 		cp -r ~/.ssh ~anna && chown -R anna ~anna/.ssh
 		ln -sf /usr/lib/cargo/bin/sudo /usr/lib/cargo/bin/coreutils/* /usr/bin
 	SCRIPT
 	check "sudo is Rust's" sudo-rs on 1 sudo --version
 	check "and so is head" uutils on 1 head --version
+	must ssh anna@203.0.113.1 true # which leaves a shared connection without the group shoal
 	user=anna up_options=--sudo-password-stdin
 }
 

@@ -76,6 +76,15 @@ func startSSH(ctx context.Context, t target, stderr io.Writer) (*shell, error) {
 	return &shell{in: in, out: bufio.NewReader(out), close: stop}, nil
 }
 
+// stopSharing tells the user's own master connection to the machine, if there is one, to take no new sessions. Those
+// would have the groups from before the installation, and so could not reach the daemon. Open sessions go on.
+func stopSharing(ctx context.Context, t target) {
+	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
+	defer cancel()
+
+	_ = exec.CommandContext(ctx, "ssh", append([]string{"-O", "stop"}, t.sshArgs()...)...).Run() // most users have none
+}
+
 // closeAfter ends the session after timeout, unless the result is stopped.
 func (s *shell) closeAfter(timeout time.Duration) *time.Timer {
 	return time.AfterFunc(timeout, func() { s.close() })

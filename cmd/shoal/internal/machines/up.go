@@ -428,7 +428,7 @@ func (u *upRun) waitReady(ctx context.Context, m *machine) error {
 }
 
 // finish describes the swarm and makes it the current context's.
-func (u *upRun) finish(context.Context) error {
+func (u *upRun) finish(ctx context.Context) error {
 	if u.isForCloud {
 		return nil
 	}
@@ -464,6 +464,9 @@ func (u *upRun) finish(context.Context) error {
 		return nil
 	}
 
+	if t := u.firstManager().target; t.user != "root" {
+		stopSharing(ctx, t)
+	}
 	return u.switchContext(u.firstManager().target)
 }
 
