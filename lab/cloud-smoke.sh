@@ -65,6 +65,8 @@ servers() {
 
 has_status() { [ "$(shoal cloud ls --format '{{range .Members}}{{if .Node}}{{.Status}} {{end}}{{end}}')" = "$1 " ]; }
 
+has_replica() { shoal volume ls --swarm | grep -q '^cafe_data .* ago'; }
+
 # kill_at WORD ARG... runs shoal, and kills it as soon as it has printed the word.
 kill_at() {
 	word=$1
@@ -133,6 +135,7 @@ retry curl -fsS -m 20 "$site"
 
 step "Replace the server under a writer, and kill the client three times"
 first=$(servers Name)
+shoal service update --detach --constraint-add "node.hostname==$(shoal info --format '{{.Name}}')" cafe_db
 shoal volume create scratch
 ! shoal cloud replace --yes --type "$LARGER" $first || fail "a volume that does not move was deleted"
 shoal volume rm scratch
@@ -155,11 +158,16 @@ step "Grow to three managers"
 shoal cloud scale --yes --managers 3
 retry has_status "ready ready ready"
 
-step "Lose a server, and replace it"
-lost=$(servers Name | cut -d' ' -f3)
-${POWER_OFF:-stop_daemon} "$(servers Address | cut -d' ' -f3)"
-retry has_status "ready ready down"
+step "Lose the server that has the database and the context, and replace it"
+shoal service update --detach --constraint-rm "$(shoal service inspect cafe_db \
+	--format '{{index .Spec.TaskTemplate.Placement.Constraints 0}}')" cafe_db
+shoal volume update --copies 1 cafe_data
+retry has_replica
+lost=$(servers Name | cut -d' ' -f1)
+${POWER_OFF:-stop_daemon} "$(servers Address | cut -d' ' -f1)"
+retry has_status "down ready ready"
 shoal cloud ls
+retry shoal volume recover --yes cafe_data
 shoal cloud replace --yes --allow data "$lost"
 retry has_status "ready ready ready"
 check_site

@@ -116,7 +116,7 @@ func TestCloudInTheConsole(t *testing.T) {
 
 	address := regexp.MustCompile(`Point your domains at ([0-9.]+)\.`).FindStringSubmatch(p.Eval("document.body.innerText"))
 	site := "SITE=http://" + address[1] + ":8080/; "
-	c.run(`cp -R "$ROOT/examples/guestbook" cafe && cd cafe && shoal deploy`)
+	c.run(`cp -R "$ROOT/examples/guestbook" cafe && cd cafe && shoal deploy`, "http://"+address[1]+":8080")
 	checkRows := func() {
 		t.Helper()
 		c.run(site + `curl -fsS -o /dev/null --retry 30 --retry-delay 2 --retry-all-errors "$SITE" &&

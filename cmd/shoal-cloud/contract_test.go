@@ -287,6 +287,10 @@ func TestRefusalsChangeNothing(t *testing.T) {
 		w.own()[0].swarm.protected = []string{"shop"}
 		return remove().allowingData()
 	}
+	pin := func(w *world) command {
+		w.own()[0].swarm.pinned = []string{"shop_db"}
+		return scale(size(1, 0), "")
+	}
 
 	rows := []struct {
 		prepare func(*world) command
@@ -295,6 +299,7 @@ func TestRefusalsChangeNothing(t *testing.T) {
 		{strand(replace(cloudtest.Large)), []string{"volume cache", "--allow data"}},
 		{strand(scale(size(1, 0), "")), []string{"volume cache", "--allow data"}},
 		{always(remove()), []string{"volume db (last backup: never)", "--allow data"}},
+		{pin, []string{"constraints of shop_db"}},
 		{protect, []string{"shoal stack unprotect shop"}},
 		{silence(scale(size(1, 0), "").allowingData()), []string{"does not answer"}},
 		{silence(replace(cloudtest.Large).allowingData()), []string{"does not answer"}},

@@ -44,6 +44,7 @@ func (h *host) isUp() bool { return !h.isDead && !h.isGone() }
 type swarm struct {
 	nodes      []*node
 	protected  []string
+	pinned     []string // services that only a worker suits
 	isRestored bool
 }
 
@@ -307,6 +308,11 @@ func (s *session) FindStranded(_ context.Context, n cloud.Node) (stranded []stri
 
 func (s *session) ListProtected(context.Context) (names []string, err error) {
 	err = s.query(func(sw *swarm) { names = sw.protected })
+	return names, err
+}
+
+func (s *session) ListPinned(context.Context, []cloud.Node) (names []string, err error) {
+	err = s.query(func(sw *swarm) { names = sw.pinned })
 	return names, err
 }
 

@@ -142,6 +142,10 @@ func (o *Operator) advise(members []Member) (advice []string) {
 			add(s.Name+" is billed, but is not in the swarm. To add it, run \"shoal cloud scale\". To delete it:",
 				o.commandToDelete(s))
 		case m.Status == StatusDown, s.State == Off:
+			if m.Node != nil && len(m.Node.Volumes) > 0 {
+				add(s.Name+" has the data of "+listVolumes(*m.Node)+". To see how you can recover that:",
+					"volume ls --swarm")
+			}
 			add(s.Name+" is not ready. If it does not come back:", "cloud replace --allow data "+s.Name)
 		}
 	}

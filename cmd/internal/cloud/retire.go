@@ -17,8 +17,15 @@ const rechecks = 8
 func (o *Operator) planRetirements(ctx context.Context, leaving []Server, notes []string) error {
 	var losses []string
 	for _, s := range leaving {
-		if n, isMember := o.nodeOf(s); isMember {
-			o.addToPlan("move the tasks%s away from %s", describeVolumes(n), s.Name)
+		switch n, isMember := o.nodeOf(s); {
+		case !isMember:
+		case len(n.Volumes) == 0:
+			o.addToPlan("move the tasks away from %s", s.Name)
+		case n.IsReady:
+			o.addToPlan("move the tasks and the data of %s away from %s", listVolumes(n), s.Name)
+		default:
+			o.addToPlan("stop until you have recovered %s, because no data can move from %s while it is down",
+				listVolumes(n), s.Name)
 		}
 		o.addToPlan("delete the %s %s of type %s", s.Role, s.Name, s.Type)
 
@@ -33,16 +40,12 @@ func (o *Operator) planRetirements(ctx context.Context, leaving []Server, notes 
 	return o.checkLosses(losses)
 }
 
-func describeVolumes(n Node) string {
+func listVolumes(n Node) string {
 	var names []string
 	for _, v := range n.Volumes {
 		names = append(names, v.Name)
 	}
-
-	if len(names) == 0 {
-		return ""
-	}
-	return " and the data of " + text.List(names)
+	return text.List(names)
 }
 
 // findStranded describes what would be lost with a server.

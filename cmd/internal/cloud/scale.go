@@ -44,6 +44,9 @@ func (o *Operator) runScale(ctx context.Context, wanted Size, serverType string)
 	if err := o.planRetirements(ctx, leaving, p.notes); err != nil {
 		return err
 	}
+	if err := o.checkNothingIsPinned(ctx, leaving); err != nil {
+		return err
+	}
 	if goesOn, err := o.begin(ctx, "Go on?", ""); !goesOn {
 		return err
 	}
@@ -130,4 +133,21 @@ func (o *Operator) retireAll(ctx context.Context, leaving []Server) error {
 		}
 	}
 	return o.forgetRetired(ctx)
+}
+
+// checkNothingIsPinned refuses to delete the only servers on which a service may run.
+func (o *Operator) checkNothingIsPinned(ctx context.Context, leaving []Server) error {
+	var nodes []Node
+	for _, s := range leaving {
+		if n, isMember := o.nodeOf(s); isMember {
+			nodes = append(nodes, n)
+		}
+	}
+
+	pinned, err := o.Swarm.ListPinned(ctx, nodes)
+	if err != nil || len(pinned) == 0 {
+		return err
+	}
+	return fmt.Errorf("no server that stays meets the placement constraints of %s:\n"+
+		"change the constraints, or the labels of a node that stays", text.List(pinned))
 }

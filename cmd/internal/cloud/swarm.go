@@ -29,7 +29,9 @@ type Swarm interface {
 	FindStranded(ctx context.Context, n Node) ([]string, error)
 	// ListProtected returns the names of the protected stacks.
 	ListProtected(ctx context.Context) ([]string, error)
-	// CopyLabels gives a node the labels of another node.
+	// ListPinned returns the names of the services whose constraints only the leaving nodes meet.
+	ListPinned(ctx context.Context, leaving []Node) ([]string, error)
+	// CopyLabels gives a node the labels of another node, and lets it meet the constraints that name that node.
 	CopyLabels(ctx context.Context, from, to Node) error
 	// Vacate moves a node's volumes, tasks and images away, and makes it a drained worker. With isSuccessor, the
 	// volumes all go to heir. Otherwise heir gets only those that no task uses.

@@ -35,7 +35,7 @@ var schemes = map[uint32]string{
 // addressBook knows where services are reached. It leaves out what the daemon does not tell.
 type addressBook struct {
 	api       client.APIClient
-	host      string // the manager's name or address
+	host      string // the floating IP of a swarm in a cloud, or else the manager's name or address
 	balancer  string // the host name of the AWS load balancer, if there is one
 	routes    []cluster.EdgeRoute
 	lacksEdge bool
@@ -51,7 +51,7 @@ func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
 	info := daemon.ReadInfo(ctx, cli.Client())
 	book := &addressBook{
 		api:      cli.Client(),
-		host:     cmp.Or(publicHost(cli.DockerEndpoint().Host), info.Swarm.NodeAddr),
+		host:     cmp.Or(daemon.ReadFloatingIP(cli), publicHost(cli.DockerEndpoint().Host), info.Swarm.NodeAddr),
 		balancer: daemon.Printable(cloudinfo.FromRows(info.SystemStatus).Balancer),
 	}
 

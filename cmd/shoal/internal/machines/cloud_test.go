@@ -119,3 +119,31 @@ func FuzzParsePublicKey(f *testing.F) {
 		}
 	})
 }
+
+func TestConstraintsThatNameALeavingNode(t *testing.T) {
+	newService := func(name string, constraints ...string) (s swarm.Service) {
+		s.Spec.Name, s.Spec.Mode.Replicated = name, &swarm.ReplicatedService{}
+		s.Spec.TaskTemplate.Placement = &swarm.Placement{Constraints: constraints}
+		return s
+	}
+	services := []swarm.Service{
+		newService("free"),
+		newService("named", "node.hostname == old", "node.platform.arch == x86_64", "node.hostname != other"),
+		newService("elsewhere", "node.hostname == other"),
+		newService("nowhere", "node.hostname == gone"),
+	}
+
+	old, other := swarm.Node{ID: "1"}, swarm.Node{ID: "2"}
+	old.Description.Hostname, other.Description.Hostname = "old", "other"
+	old.Description.Platform.Architecture = "x86_64"
+	old.Spec.Labels = map[string]string{cluster.LabelMeets: "node.hostname==older"}
+
+	if got, want := inheritConstraints(services, old), "node.hostname==old,node.hostname==older"; got != want {
+		t.Errorf("the successor meets %q, want %q", got, want)
+	}
+
+	got := listPinned(services, []swarm.Node{old, other}, []cloud.Node{{ID: "1"}})
+	if !slices.Equal(got, []string{"named"}) {
+		t.Errorf("got the pinned services %q, want only named", got)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/docker/cli/cli/context/store"
 
 	"shoal.dev/shoal/cmd/internal/cloud"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 )
 
 // The fields of a context that say in which account its swarm is. They hold no credentials.
@@ -97,6 +98,38 @@ func (r *cloudRun) SaveContext(manager cloud.Server, leaving ...cloud.Server) er
 	return r.saveOwnContext(url)
 }
 
+// repairContext points the swarm's context at the manager that has answered, if its own manager is down. Otherwise the
+// user could not run the commands that recover from that.
+func (r *cloudRun) repairContext() {
+	host, err := contextHost(r.cli.ContextStore(), r.name)
+	if err != nil || r.stored != r.account || r.dryRun {
+		return
+	}
+
+	members := r.operator.Report().Members
+	findMember := func(url string) cloud.Member {
+		for _, m := range members {
+			if m.Server != nil && newServerTarget(*m.Server).url() == url {
+				return m
+			}
+		}
+		return cloud.Member{}
+	}
+
+	own, working := findMember(host), findMember(r.connectedTo)
+	isDown := own.Node != nil && !own.Node.IsReady
+	if !isDown || working.Status != cloud.StatusReady {
+		return
+	}
+
+	if err := r.SaveContext(*working.Server, *own.Server); err != nil {
+		fmt.Fprintln(r.cli.Err(), "WARNING:", err)
+		return
+	}
+	fmt.Fprintf(r.cli.Err(), "The context %s now leads to %s, because %s is down.\n",
+		r.name, working.Server.Name, own.Server.Name)
+}
+
 func (r *cloudRun) saveOwnContext(url string) error {
 	if r.account.Provider == cloud.AWS { // later commands must find the stack, whatever the defaults are by then
 		r.account.Region = r.operator.Report().Location
@@ -109,6 +142,10 @@ func (r *cloudRun) saveOwnContext(url string) error {
 		fieldRegion:   r.account.Region,
 		fieldProfile:  r.account.Profile,
 	}
+	if r.account.Provider == cloud.Hetzner {
+		fields[daemon.FieldFloatingIP] = r.operator.Report().Address
+	}
+
 	return r.cli.ContextStore().CreateOrUpdate(store.Metadata{
 		Name:      r.name,
 		Metadata:  command.DockerContext{Description: "Created by shoal cloud", AdditionalFields: fields},

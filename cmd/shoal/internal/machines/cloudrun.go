@@ -86,7 +86,9 @@ func (r *cloudRun) run(ctx context.Context, do func(*cloud.Operator) error) erro
 	defer stop()
 
 	r.operator.Provider = provider
-	if err := do(r.operator); err != nil {
+	err = do(r.operator)
+	r.repairContext()
+	if err != nil {
 		return err
 	}
 	return r.printReport(r.operator.Report())

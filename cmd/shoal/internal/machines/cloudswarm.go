@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
@@ -199,15 +200,25 @@ func (r *cloudRun) CopyLabels(ctx context.Context, from, to cloud.Node) error {
 			return err
 		}
 
+		services, err := r.listServices(ctx)
 		source, heir := r.swarm.node(from.ID), r.swarm.node(to.ID)
-		if source == nil || heir == nil || len(source.Spec.Labels) == 0 {
+		if err != nil || source == nil || heir == nil {
+			return err
+		}
+
+		labels := map[string]string{}
+		maps.Copy(labels, source.Spec.Labels)
+		maps.Copy(labels, heir.Spec.Labels)
+		if inherited := inheritConstraints(services, *source); inherited != "" {
+			labels[cluster.LabelMeets] = inherited
+		}
+		if maps.Equal(labels, heir.Spec.Labels) {
 			return nil
 		}
 
 		options := client.NodeUpdateOptions{Version: heir.Version, Spec: heir.Spec}
-		options.Spec.Labels = maps.Clone(source.Spec.Labels)
-		maps.Copy(options.Spec.Labels, heir.Spec.Labels)
-		_, err := r.swarm.api.NodeUpdate(ctx, to.ID, options)
+		options.Spec.Labels = labels
+		_, err = r.swarm.api.NodeUpdate(ctx, to.ID, options)
 		return err
 	})
 }
