@@ -333,7 +333,7 @@ lab-prereqs:
 # What make test needs is compiled from the packages of make build. Other modules and other flags belong to ci-tools.
 test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres bin/ufw build images software docker-client
 
-ci-tools: test-tools bin/docker bin/firewalld host-programs bin/nfpm clients
+ci-tools: test-tools bin/docker bin/firewalld host-programs bin/nfpm bin/compose5 clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
@@ -385,6 +385,10 @@ $(LAB):
 # A real S3 server and a real Git host, which Debian lacks. Without micromamba, their tests are skipped.
 bin/seaweedfs bin/gitea:
 	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge $(@F)
+
+# Compose 5 needs a newer Go than this module has.
+bin/compose5:
+	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge 'docker-compose=5'
 
 # Somebody else's mock of AWS.
 bin/moto:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -51,6 +52,14 @@ func TestCompose(t *testing.T) {
 	})
 	t.Run("v2", func(t *testing.T) {
 		exerciseCompose(t, l, "-", requireClient(t, l, "compose"))
+	})
+	t.Run("v5", func(t *testing.T) {
+		program := filepath.Join(l.Root, "bin", "compose5", "bin", "docker-compose")
+		if _, err := os.Stat(program); err != nil {
+			t.Skipf("make bin/compose5 fetches it, with micromamba: %v", err)
+		}
+
+		exerciseCompose(t, l, "-", program)
 	})
 }
 
