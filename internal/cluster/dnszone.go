@@ -276,15 +276,6 @@ func (n DNSName) FindTakeover() (DNSSite, bool) {
 	return DNSSite{}, false
 }
 
-// ExplainReturn says how a name that this standby has taken over returns to the primary cluster.
-func (s DNSSite) ExplainReturn(name string) string {
-	if !s.HasData {
-		return "The name returns by itself once the primary cluster has been healthy for one TTL."
-	}
-	return "The standby's volumes may now have newer data. Copy that to the primary cluster, and then run there: " +
-		"shoal dns reclaim '" + name + "'"
-}
-
 // The states of a lease.
 const (
 	LeaseRenewed = "renewed"

@@ -66,8 +66,11 @@ func standbyTookOver(w *World, s *service) Verdict {
 	verdict := fine("is served by the primary cluster again")
 	for _, name := range w.publishedNames(s) {
 		if standby, ok := name.FindTakeover(); ok {
-			return problem("is served by the standby cluster %s", standby.Site).
-				because("the primary cluster had stopped serving " + name.Name + ". " + standby.ExplainReturn(name.Name))
+			cause := "the primary cluster had stopped serving " + name.Name
+			if standby.HasData {
+				cause += ", and the standby's volumes may now have newer data"
+			}
+			return problem("has switched to the standby %s", standby.Site).because(cause + ": see 'shoal dns ls'")
 		}
 
 		if len(name.Sites) == 0 { // this leader has not read the zone yet

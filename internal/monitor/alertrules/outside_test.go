@@ -40,7 +40,7 @@ func TestDNSRules(t *testing.T) {
 
 	observe("", cluster.LeaseRenewed)
 	f.signals.Outside.Names[www].Sites[0].TookOver = true
-	f.expect("site-standby: is served by the standby cluster berlin")
+	f.expect("site-standby: has switched to the standby berlin")
 
 	observe("")
 	wantUnknown(standbyTookOver)

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -98,8 +99,7 @@ func printNames(w io.Writer, names []cluster.DNSName) {
 			problems = append(problems, daemon.Printable(n.Name+": "+n.Problem))
 		}
 		if s, ok := n.FindTakeover(); ok {
-			problems = append(problems,
-				daemon.Printable(fmt.Sprintf("%s: %s has taken over. %s", n.Name, s.Site, s.ExplainReturn(n.Name))))
+			problems = append(problems, explainTakeover(n.Name, s))
 		}
 	}
 	table.Flush()
@@ -108,6 +108,22 @@ func printNames(w io.Writer, names []cluster.DNSName) {
 		fmt.Fprintf(w, "\n%s\n", strings.Join(problems, "\n"))
 	}
 }
+
+// explainTakeover says that a standby has the name, and how the name returns to the primary cluster.
+func explainTakeover(name string, standby cluster.DNSSite) string {
+	text := name + ": " + standby.Site + " has taken over"
+	if standby.State == cluster.LeaseExpired || standby.State == cluster.LeaseIdle {
+		text += ", but does not serve the name now"
+	}
+
+	if !standby.HasData {
+		return wrap(text + ". The name returns by itself once the primary cluster is healthy.")
+	}
+	return wrap(text+". Its volumes may have newer data. Copy that to the primary cluster, and then run there:") +
+		"\n    shoal dns reclaim '" + daemon.Printable(name) + "'"
+}
+
+func wrap(text string) string { return progress.Wrap(daemon.Printable(text), "  ") }
 
 func describeLease(s cluster.DNSSite) string {
 	switch s.State {
