@@ -133,6 +133,11 @@ step "Deploy the guestbook"
 shoal deploy </dev/null
 retry curl -fsS -m 20 "$site"
 
+if [ "$PROVIDER" = hetzner ]; then # on AWS, the console needs a host name that points to the load balancer
+	shoal console serve --self-signed
+	token=$(shoal token create --role viewer:cafe smoke)
+fi
+
 step "Replace the server under a writer, and kill the client three times"
 first=$(servers Name)
 shoal service update --detach --constraint-add "node.hostname==$(shoal info --format '{{.Name}}')" cafe_db
@@ -152,6 +157,7 @@ wait $writer
 writer=''
 [ "$(servers Type)" = "$LARGER " ] || fail "the servers have the types $(servers Type)"
 check_site
+[ -z "${token:-}" ] || retry env SHOAL_TOKEN="$token" shoal service ls
 echo "$(wc -l <"$work/confirmed") writes were confirmed, and are all there. $(wc -l <"$work/failed") requests failed."
 
 step "Grow to three managers"

@@ -136,11 +136,14 @@ func (o *Operator) advise(members []Member) (advice []string) {
 		_, hasSuccessor := o.inventory.Successor(s.Name)
 		switch {
 		case s.State == Deleting:
-		case hasSuccessor:
+		case hasSuccessor && m.Status != StatusDown:
 			add("The replacement of "+s.Name+" is unfinished. To finish it:", "cloud replace "+s.Name)
 		case m.Status == StatusStray:
 			add(s.Name+" is billed, but is not in the swarm. To add it, run \"shoal cloud scale\". To delete it:",
 				o.commandToDelete(s))
+		case m.Status == StatusDrained:
+			add(s.Name+" is billed, but runs no tasks. If a command was interrupted, run it again. To use the server:",
+				"node update --availability active --role "+string(s.Role)+" "+m.Node.Name)
 		case m.Status == StatusDown, s.State == Off:
 			if m.Node != nil && len(m.Node.Volumes) > 0 {
 				add(s.Name+" has the data of "+listVolumes(*m.Node)+". To see how you can recover that:",

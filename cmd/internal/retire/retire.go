@@ -36,6 +36,8 @@ type Retirement struct {
 	HasNoForceFlag bool
 
 	holdsImages bool
+	// OnDelay, if set, gets each new reason for which the node's tasks take long to move.
+	OnDelay func(reason string)
 }
 
 // Step is one part of a retirement.
@@ -115,6 +117,7 @@ func (r *Retirement) demote(ctx context.Context) error {
 func (r *Retirement) waitForTasks(ctx context.Context) error {
 	// Remember the node's slots, since the swarm may keep no history of tasks.
 	slots := map[slot]bool{}
+	began, reported := time.Now(), ""
 	return setup.Poll(ctx, r.Timeout, func(ctx context.Context) error {
 		tasks, err := r.API.TaskList(ctx, client.TaskListOptions{})
 		if err != nil {
@@ -132,9 +135,17 @@ func (r *Retirement) waitForTasks(ctx context.Context) error {
 			return nil
 		}
 
-		return r.describeTask(ctx, tasks.Items[i])
+		reason := r.describeTask(ctx, tasks.Items[i])
+		if r.OnDelay != nil && time.Since(began) > usualMoveTime && reason.Error() != reported {
+			reported = reason.Error()
+			r.OnDelay(reported)
+		}
+		return reason
 	})
 }
+
+// usualMoveTime is how long tasks may take to move before the user is told why they wait.
+const usualMoveTime = 15 * time.Second
 
 // slot identifies a replica of a service.
 type slot struct {

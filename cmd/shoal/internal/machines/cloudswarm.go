@@ -258,6 +258,7 @@ func (r *cloudRun) drainAndDemote(ctx context.Context, id string) error {
 		Node:           *r.swarm.node(id),
 		Timeout:        vacateTimeout,
 		HasNoForceFlag: true,
+		OnDelay:        func(reason string) { fmt.Fprintln(r.progress().Out(), "Still waiting:", printable(reason)) },
 	}
 	if err := plan.FindImages(ctx); err != nil {
 		return err

@@ -66,6 +66,9 @@ func runServe(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet) 
 	if err := applyFlags(&team.Spec, flags); err != nil {
 		return err
 	}
+	if team.Spec.Host == "" { // the leader would choose its own address, which a cloud's next server does not have
+		team.Spec.Host = daemon.ReadFloatingIP(dockerCLI)
+	}
 	if err := daemon.ApplyFromFlag(ctx, dockerCLI, flags, &team.Spec.From); err != nil {
 		return err
 	}
