@@ -114,7 +114,8 @@ func TestCloudInTheConsole(t *testing.T) {
 	p.Audit()
 	p.carryOut("That adds about 7.75 EUR a month", "The swarm shop is ready", "on hetzner")
 
-	address := regexp.MustCompile(`Point your domains at ([0-9.]+)\.`).FindStringSubmatch(p.Eval("document.body.innerText"))
+	advice := regexp.MustCompile(`Point your domains at ([0-9.]+)\.`)
+	address := advice.FindStringSubmatch(p.Eval("document.body.innerText"))
 	site := "SITE=http://" + address[1] + ":8080/; "
 	c.run(`cp -R "$ROOT/examples/guestbook" cafe && cd cafe && shoal deploy`, "http://"+address[1]+":8080")
 	checkRows := func() {

@@ -81,8 +81,8 @@ func withSSH(host string) (client.Opt, error) {
 	return client.WithDialContext(dial), nil
 }
 
-// classifyLoginError returns [os.ErrPermission] if the remote user may not open the daemon's socket, and any other error
-// as it is. The API client would say that no daemon runs. Only text comes from the remote command.
+// classifyLoginError returns [os.ErrPermission] if the remote user may not open the daemon's socket, and any other
+// error as it is. The API client would say that no daemon runs. Only text comes from the remote command.
 func classifyLoginError(err error) error {
 	if err != nil && strings.Contains(err.Error(), "connect: permission denied") {
 		return os.ErrPermission

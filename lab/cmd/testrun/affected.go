@@ -14,7 +14,7 @@ const affectedFile = "test/affected.txt"
 // affectedTests says which long tests a change in some directories can affect.
 type affectedTests struct{ dirs, patterns []string }
 
-// parseAffected reads lines of the form "DIRECTORY...: PATTERN... # comment". It refuses a pattern that matches no test.
+// parseAffected reads lines of the form "DIRECTORY...: PATTERN... # comment". Each pattern must match a test.
 func parseAffected(text string, packages []pkg) (rules []affectedTests, err error) {
 	for i, line := range strings.Split(text, "\n") {
 		line, _, _ = strings.Cut(line, "#")
