@@ -81,6 +81,32 @@ type project struct {
 	keys    []*hcloud.SSHKey
 }
 
+// maxListRestarts bounds how often [Provider.listServers] starts over.
+const maxListRestarts = 5
+
+// listServers reads all pages. A server whose deletion ends meanwhile shifts the later pages, which would hide another
+// server. So it starts over if the total changes.
+func (p *Provider) listServers(ctx context.Context, selected hcloud.ListOpts) (servers []*hcloud.Server, err error) {
+	total, restarts := 0, 0
+	for selected.Page = 1; selected.Page > 0; {
+		page, response, err := p.api.Server.List(ctx, hcloud.ServerListOpts{ListOpts: selected})
+		if err != nil || response.Meta.Pagination == nil {
+			return page, err
+		}
+
+		switch paging := response.Meta.Pagination; {
+		case selected.Page == 1 || paging.TotalEntries == total:
+			servers, total, selected.Page = append(servers, page...), paging.TotalEntries, paging.NextPage
+		case restarts == maxListRestarts:
+			return nil, errors.New("the list of servers keeps changing while it is read")
+		default:
+			servers, selected.Page = nil, 1
+			restarts++
+		}
+	}
+	return servers, nil
+}
+
 // read lists a swarm's resources.
 func (p *Provider) read(ctx context.Context, name string) (*project, error) {
 	selected := hcloud.ListOpts{LabelSelector: labelSwarm + "=" + name, PerPage: pageSize}
@@ -92,7 +118,7 @@ func (p *Provider) read(ctx context.Context, name string) (*project, error) {
 		return nil, err
 	}
 
-	servers, err := p.api.Server.AllWithOpts(ctx, hcloud.ServerListOpts{ListOpts: selected})
+	servers, err := p.listServers(ctx, selected)
 	if err != nil {
 		return nil, err
 	}
