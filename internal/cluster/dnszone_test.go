@@ -10,10 +10,10 @@ import (
 
 func TestNormalizeDNSZone(t *testing.T) {
 	for fields, want := range map[string]string{
-		`"Name": "Example.ORG.", "Provider": "RFC2136"`: "{example.org rfc2136 ns.test:53 key default [] 1m0s} <nil>",
+		`"Name": "Example.ORG.", "Provider": "RFC2136"`: "{example.org rfc2136 ns.test:53 key default [] 1m0s false} <nil>",
 
 		`"Server": "2001:db8::53"`:                  "[2001:db8::53]:53",
-		`"Addresses": ["10.0.0.1 LB.test.", ""]`:    "[10.0.0.1 lb.test] 1m0s} <nil>",
+		`"Addresses": ["10.0.0.1 LB.test.", ""]`:    "[10.0.0.1 lb.test] 1m0s false} <nil>",
 		`"Name": "*.example.org"`:                   "invalid zone",
 		`"Name": ""`:                                "invalid zone",
 		`"Server": "ns.test:0"`:                     "invalid server",
