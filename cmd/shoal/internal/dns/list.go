@@ -109,7 +109,7 @@ func printNames(w io.Writer, names []cluster.DNSName) {
 	}
 }
 
-// explainTakeover says that a standby has the name, and how the name returns to the primary cluster.
+// explainTakeover returns a note that names the standby, and tells how the primary cluster gets the name back.
 func explainTakeover(name string, standby cluster.DNSSite) string {
 	text := name + ": " + standby.Site + " has taken over"
 	if standby.State == cluster.LeaseExpired || standby.State == cluster.LeaseIdle {

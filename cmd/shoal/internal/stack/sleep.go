@@ -90,7 +90,7 @@ func wake(ctx context.Context, dockerCLI command.Cli, name string, isForced bool
 	return nil
 }
 
-// noteSleep says that the project's stack sleeps, if that is why the services have no running tasks.
+// noteSleep prints the state of the project's stack to stderr, if one of the services may sleep and it is not awake.
 func (p *project) noteSleep(ctx context.Context, services []swarm.Service) {
 	if !slices.ContainsFunc(services, maySleep) {
 		return
