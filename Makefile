@@ -45,8 +45,13 @@ TEST_NEEDS += openssl:openssl dbus-daemon:dbus-daemon mke2fs:e2fsprogs mkfs.btrf
 TEST_NEEDS += /usr/lib/python3/dist-packages/dbus:python3-dbus /usr/lib/python3/dist-packages/gi:python3-gi
 NEED = sh lab/install-missing.sh
 
+# The linker strips the debug information, so the compiler need not write it. All targets share this flag, and with it
+# the build cache.
+export GOFLAGS := -gcflags=all=-dwarf=false $(filter-out -gcflags=all=-dwarf=false,$(GOFLAGS))
+
 GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
-COUNTED = sh dist/progress.sh env
+# Long builds show their progress, and trade some memory for fewer garbage collections in the compiler.
+COUNTED = sh dist/progress.sh env GOGC=300
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
 	-X shoal.dev/shoal/internal/lib/release.commit=$(shell git rev-parse HEAD 2>/dev/null | cut -c1-8) \
 	-X shoal.dev/shoal/internal/lib/release.commitTime=$(shell TZ=UTC0 git log -1 --format=%cd --date=format-local:%FT%TZ 2>/dev/null)
@@ -424,7 +429,7 @@ bin/sshd bin/bind9 bin/postgres bin/prometheus bin/docker bin/ufw bin/selinux bi
 bin/systemd-host:
 	@$(NEED) debootstrap:debootstrap
 	rm -rf $@.tmp && mkdir -p bin
-	debootstrap --variant=minbase --include=systemd,dbus,docker.io,docker-cli,iptables,procps trixie $@.tmp >$@.log
+	debootstrap --variant=minbase --include=systemd,dbus,docker.io,docker-cli,iptables,procps,podman,nftables trixie $@.tmp >$@.log
 	cd $@.tmp && rm etc/hostname var/cache/apt/archives/*.deb && : >etc/resolv.conf && touch go.mod
 	mv $@.tmp $@
 
