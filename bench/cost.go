@@ -131,6 +131,8 @@ func warmUp(ctx context.Context, tb *testbed, _ *Report) error {
 const (
 	// probesPerSample is the number of health probes averaged into one value.
 	probesPerSample = 15
+	// probeCommand writes an empty line to the container's log.
+	probeCommand = "echo >/proc/1/fd/1"
 	// emptyLineBytes is the size of an empty line in a log stream: a frame header and the newline.
 	emptyLineBytes = 8 + 1
 )
@@ -155,17 +157,29 @@ var (
 )
 
 func measureProbe(kind containerKind) func(context.Context, *testbed, *Report, int) error {
-	return func(ctx context.Context, tb *testbed, r *Report, _ int) error { return kind.measureProbe(ctx, tb, r) }
+	return func(ctx context.Context, tb *testbed, r *Report, _ int) error {
+		spent, err := kind.measureProbes(ctx, tb)
+		if err != nil {
+			return err
+		}
+
+		r.recordCPU("health probe"+kind.suffix, spent, probesPerSample)
+		return nil
+	}
 }
 
-// measureProbe measures a health probe. Each probe writes a line to the container's log, where it is counted.
-func (kind containerKind) measureProbe(ctx context.Context, tb *testbed, r *Report) (err error) {
+// measureProbes returns the cost of probesPerSample health probes, which it counts in the container's log.
+func (kind containerKind) measureProbes(ctx context.Context, tb *testbed) (_ cost, err error) {
+	if tb.side.Kind == BareRuntime {
+		return tb.measureBareProbes(ctx)
+	}
+
 	c := tb.clients[0]
 	config := &container.Config{
 		Image: shellImage,
 		Cmd:   idleCommand,
 		Healthcheck: &container.HealthConfig{
-			Test:     []string{"CMD-SHELL", "echo >/proc/1/fd/1"},
+			Test:     []string{"CMD-SHELL", probeCommand},
 			Interval: 20 * time.Millisecond,
 		},
 	}
@@ -174,17 +188,17 @@ func (kind containerKind) measureProbe(ctx context.Context, tb *testbed, r *Repo
 		HostConfig: &container.HostConfig{Mounts: kind.mounts},
 	})
 	if err != nil {
-		return err
+		return cost{}, err
 	}
 	defer func() { err = errors.Join(err, removeContainer(ctx, c, created.ID)) }()
 
 	if _, err := c.ContainerStart(ctx, created.ID, client.ContainerStartOptions{}); err != nil {
-		return err
+		return cost{}, err
 	}
 
 	log, err := c.ContainerLogs(ctx, created.ID, client.ContainerLogsOptions{ShowStdout: true, Follow: true, Tail: "0"})
 	if err != nil {
-		return err
+		return cost{}, err
 	}
 	defer log.Close()
 
@@ -193,14 +207,8 @@ func (kind containerKind) measureProbe(ctx context.Context, tb *testbed, r *Repo
 		return err
 	}
 	if err := waitProbes(1); err != nil {
-		return err
+		return cost{}, err
 	}
 
-	spent, err := tb.measureCost(func() error { return waitProbes(probesPerSample) })
-	if err != nil {
-		return err
-	}
-
-	r.recordCPU("health probe"+kind.suffix, spent, probesPerSample)
-	return nil
+	return tb.measureCost(func() error { return waitProbes(probesPerSample) })
 }

@@ -33,6 +33,7 @@ type Side struct {
 	Name    string // as shown in the table, with the version
 	Daemon  string // absolute path; defaults to shoald
 	Runtime string // shoald's OCI runtime; empty for its default
+	Kind    Kind
 }
 
 // Images in the lab's registry.
@@ -55,8 +56,8 @@ func measurements() []measurement {
 	return []measurement{
 		{"containers", 1, 0, nil, measureContainers},
 		{"phases", 1, 0, warmUp, measurePhases},
-		{"probe", 1, 0, nil, measureProbe(plainContainer)},
-		{"probe with mounts", 1, 0, nil, measureProbe(containerWithMounts)},
+		{"probe", 1, 0, prepareBareProbe(plainContainer), measureProbe(plainContainer)},
+		{"probe with mounts", 1, 0, prepareBareProbe(containerWithMounts), measureProbe(containerWithMounts)},
 		{"memory", 1, 0, nil, measureMemory},
 		{"logs", 1, 0, nil, measureLogs},
 		{"ps", 1, 0, preparePS, measurePS},
@@ -66,8 +67,11 @@ func measurements() []measurement {
 		{"idle", 3, 3, nil, measureIdle},
 		{"start 1", 3, 3, nil, measureStart(1, plainContainer)},
 		{"start 10", 3, 3, nil, measureStart(10, plainContainer)},
-		{"start 100", 3, 3, nil, measureStart(100, plainContainer)},
-		{"start 100 with mounts", 3, 3, nil, measureStart(100, containerWithMounts)},
+		{"start 100", 3, 3, prepareBareReplicas(100, plainContainer), measureStart(100, plainContainer)},
+		{
+			"start 100 with mounts", 3, 3,
+			prepareBareReplicas(100, containerWithMounts), measureStart(100, containerWithMounts),
+		},
 		{"update", 3, 3, prepareUpdate, measureUpdate},
 		{"stack", 3, 3, nil, measureStack},
 		{"empty stack", 3, 3, nil, measureEmptyStack},
@@ -105,20 +109,24 @@ func Names() []string {
 // selectSides returns the sides that m compares.
 func (m measurement) selectSides(all []Side) []Side {
 	switch m.name {
+	case "probe", "probe with mounts", "start 100", "start 100 with mounts":
+		return all
+	}
+
+	all = slices.DeleteFunc(slices.Clone(all), func(s Side) bool { return s.Kind != Orchestrator })
+	switch m.name {
 	case "traffic", "lists": // Docker's routing mesh needs IPVS, which some kernels lack
-		all = slices.DeleteFunc(slices.Clone(all), func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
+		all = slices.DeleteFunc(all, func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
 	case "following", "ssh": // neither Docker nor an older Shoal has these
 		return all[:1]
 	case "listener": // compares two ways into this version
 		return all[:1]
-	case "probe with mounts", "start 100 with mounts":
-		return all
-	case "containers", "phases", "probe", "start 1", "start 10", "start 100", "update", "anywhere":
+	case "containers", "phases", "start 1", "start 10", "update", "anywhere":
 		return all
 	}
 
 	// One runtime is enough for the rest. A second side of the same binary would also share its pages and lower PSS.
-	return slices.CompactFunc(slices.Clone(all), func(a, b Side) bool { return a.Daemon == b.Daemon })
+	return slices.CompactFunc(all, func(a, b Side) bool { return a.Daemon == b.Daemon })
 }
 
 // countRuns returns how often m runs. The shortest measurements are the noisiest, and cheap to repeat.
@@ -242,24 +250,13 @@ func measureIdle(ctx context.Context, tb *testbed, r *Report, _ int) error {
 // containers are gone. The image is already pulled.
 func measureStart(tasks int, kind containerKind) func(context.Context, *testbed, *Report, int) error {
 	return func(ctx context.Context, tb *testbed, r *Report, run int) error {
-		spec := replicatedSpec(fmt.Sprintf("start-%d", run), uint64(tasks))
-		spec.TaskTemplate.ContainerSpec.Mounts = kind.mounts
-
-		var id string
-		start, err := tb.measureCost(func() error {
-			created, err := tb.clients[0].ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
-			if err != nil {
-				return err
-			}
-
-			id = created.ID
-			return tb.waitRunning(ctx, 1, id, tasks, nil)
-		})
+		replicas := tb.newReplicaSet(tasks, kind, run)
+		start, err := tb.measureCost(func() error { return replicas.start(ctx) })
 		if err != nil {
 			return err
 		}
 
-		end, err := tb.measureCost(func() error { return tb.removeService(ctx, id, tasks) })
+		end, err := tb.measureCost(func() error { return replicas.remove(ctx) })
 		if err != nil {
 			return err
 		}

@@ -81,7 +81,7 @@ func (tb *testbed) setUp(ctx context.Context, m measurement) error {
 		}
 	}
 
-	if m.managers == 0 {
+	if m.managers == 0 || tb.side.Kind != Orchestrator {
 		return nil
 	}
 
@@ -339,10 +339,17 @@ func (tb *testbed) daemonPIDs(n int) ([]int, error) {
 	return pids, nil
 }
 
+var daemonsByUnit = map[string]string{
+	"shoal":      "shoald",
+	"docker":     "dockerd",
+	"containerd": "containerd",
+	"podman":     "podman",
+}
+
 // findDaemonsInUnits returns the PIDs of the daemons on a host with systemd. Their units also hold the shims.
 func findDaemonsInUnits(h lab.Host) ([]int, error) {
 	var daemons []int
-	for unit, program := range map[string]string{"shoal": "shoald", "docker": "dockerd", "containerd": "containerd"} {
+	for unit, program := range daemonsByUnit {
 		pids, err := h.UnitPIDs(unit + ".service")
 		if err != nil {
 			return nil, err

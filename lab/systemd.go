@@ -7,7 +7,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -84,12 +86,51 @@ func (h Host) UnitPIDs(unit string) ([]int, error) {
 	return cgroupProcesses(filepath.Join(tree, h.cgroup(), "system.slice", unit)), nil
 }
 
+// RunInSystemd runs a command in the namespaces and the cgroup of the host's systemd.
+func (h Host) RunInSystemd(ctx context.Context, args ...string) error {
+	tree, err := findCgroupV2()
+	if err != nil {
+		return err
+	}
+
+	scope, err := os.Open(filepath.Join(tree, h.cgroup(), "init.scope"))
+	if err != nil {
+		return err
+	}
+	defer scope.Close()
+
+	pids := cgroupProcesses(scope.Name())
+	if len(pids) == 0 {
+		return fmt.Errorf("systemd does not run on %s", h.Name)
+	}
+
+	cmd := exec.CommandContext(ctx, "nsenter", append([]string{"--all", "--target", strconv.Itoa(pids[0])}, args...)...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(scope.Fd())}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s on %s: %w: %s", args[0], h.Name, err, out)
+	}
+	return nil
+}
+
+// Podman returns the program that runs Debian's Podman in place of shoald, on a host with systemd.
+func (l *Lab) Podman() string { return filepath.Join(l.Root, "lab", "podman") }
+
+// PodmanVersion returns the version of [Lab.Podman].
+func (l *Lab) PodmanVersion(ctx context.Context) (string, error) {
+	return l.readSystemdHostVersion(ctx, "podman")
+}
+
 // SystemdDockerVersion returns the version of Docker on hosts with systemd.
 func (l *Lab) SystemdDockerVersion(ctx context.Context) (string, error) {
+	return l.readSystemdHostVersion(ctx, "docker.io")
+}
+
+// readSystemdHostVersion returns the version of a Debian package on hosts with systemd.
+func (l *Lab) readSystemdHostVersion(ctx context.Context, name string) (string, error) {
 	out, err := exec.CommandContext(ctx, "chroot", filepath.Join(l.Root, "bin", "systemd-host"),
-		"/usr/sbin/dockerd", "--version").Output()
+		"dpkg-query", "--show", "--showformat", "${source:Upstream-Version}", name).Output()
 	if err != nil {
-		return "", fmt.Errorf("%w (run make bin/systemd-host)", err)
+		return "", fmt.Errorf("find %s: %w (remove bin/systemd-host, and run make bin/systemd-host)", name, err)
 	}
-	return parseDockerVersion(out), nil
+	return string(out), nil
 }

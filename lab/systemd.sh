@@ -1,6 +1,6 @@
 #!/bin/sh
 # systemd.sh CGROUP RUN-DIRECTORY DAEMON --config-file FILE boots Debian 13 on a lab host, with systemd as PID 1 and
-# only cgroup v2. systemd starts shoald from Shoal's unit, or Debian's Docker if DAEMON is named dockerd.
+# only cgroup v2. systemd starts shoald from Shoal's unit, or the peer if DAEMON is named dockerd or podman.
 #
 # The host shares this machine's kernel. It cannot set the clock, load modules, or change any sysctl but those of its
 # own network namespace.
@@ -45,19 +45,27 @@ mount_root() {
 	share "$(dirname "$host")"
 	share "$(dirname "$daemon")"
 	share "$run"
+	[ "$(basename "$daemon")" != podman ] || share "$project/bin"
 }
+
+offline_systemctl() { chroot "$root" systemctl --quiet --root=/ "$@"; }
 
 # enable_daemon keeps the daemon's own unit, but for its paths.
 enable_daemon() {
 	units=$root/etc/systemd/system
-	if [ "$(basename "$daemon")" = dockerd ]; then
-		unit=docker.service command="/usr/sbin/dockerd --containerd=/run/containerd/containerd.sock"
-	else
+	case $(basename "$daemon") in
+	dockerd) unit=docker.service command="/usr/sbin/dockerd --containerd=/run/containerd/containerd.sock" ;;
+	podman) unit=podman.service command=$daemon ;;
+	*)
 		unit=shoal.service command=$daemon
 		sed 's|@PREFIX@|/usr/local|' "$project/dist/shoal.service" >"$units/$unit"
-		chroot "$root" systemctl --quiet --root=/ enable $unit
-		chroot "$root" systemctl --quiet --root=/ mask docker.service docker.socket containerd.service
-	fi
+		;;
+	esac
+
+	offline_systemctl enable $unit
+	offline_systemctl mask podman-restart.service podman-auto-update.service podman-clean-transient.service
+	[ $unit = podman.service ] || offline_systemctl mask podman.service podman.socket
+	[ $unit = docker.service ] || offline_systemctl mask docker.service docker.socket containerd.service
 
 	mkdir -p "$units/$unit.d"
 	printf '%s\n' '[Service]' 'ExecStart=' "ExecStart=$command --config-file $config" \

@@ -33,7 +33,7 @@ func run(ctx context.Context) (err error) {
 	runtimes := flag.String("runtimes", "", "measure Shoal once with each of these comma-separated OCI `runtimes`")
 	bases := flag.String("base", "", "also measure the builds of Shoal in these comma-separated `directories`")
 	peer := flag.Bool("peer", true, "also measure Debian's Docker, from bin/docker")
-	systemd := flag.Bool("systemd", false, "boot the hosts with Debian 13's systemd, and take the peer from there")
+	systemd := flag.Bool("systemd", false, "boot the hosts with Debian 13's systemd, and take the peers from there")
 	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report")
 	keep := flag.Bool("keep", false, "leave the last lab up")
 	flag.Parse()
@@ -84,6 +84,17 @@ func run(ctx context.Context) (err error) {
 		o.Sides = append(o.Sides, bench.Side{Name: "Docker " + version, Daemon: l.Dockerd()})
 	}
 
+	if *peer && *systemd {
+		version, err := l.PodmanVersion(ctx)
+		if err != nil {
+			return err
+		}
+
+		o.Sides = append(o.Sides,
+			bench.Side{Name: "Podman " + version, Daemon: l.Podman(), Kind: bench.PlainEngine},
+			bench.Side{Name: "crun alone", Kind: bench.BareRuntime})
+	}
+
 	if !*keep {
 		defer func() {
 			if derr := l.Down(context.WithoutCancel(ctx)); err == nil {
@@ -98,7 +109,7 @@ func run(ctx context.Context) (err error) {
 		Machine: bench.ThisMachine(),
 	}
 	for _, side := range o.Sides {
-		if side.Daemon == "" {
+		if side.Daemon == "" && side.Kind == bench.Orchestrator {
 			r.Subjects = append(r.Subjects, side.Name)
 		}
 	}
