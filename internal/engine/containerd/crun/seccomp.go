@@ -70,7 +70,7 @@ func (f *Filters) Learn(spec *specs.Spec, stateDir string) error {
 		return err
 	}
 
-	filter, err := binary.Append(nil, binary.NativeEndian, mergeRanges(program))
+	filter, err := binary.Append(nil, binary.NativeEndian, useBinarySearch(program))
 	if err != nil {
 		return err
 	}
@@ -113,7 +113,7 @@ const (
 
 // addENOSYS makes a filter refuse with ENOSYS instead of EPERM the system calls that are newer than all it knows, as
 // runc does. Only then does a recent C library fall back to older calls. It allows nothing that was refused.
-// It recognizes the known calls by their comparisons, so it must precede [mergeRanges].
+// It recognizes the known calls by their comparisons, so it must precede [useBinarySearch].
 func addENOSYS(program []unix.SockFilter) ([]unix.SockFilter, error) {
 	program = slices.Clone(program)
 	refuse := func(errno unix.Errno) unix.SockFilter {
@@ -135,7 +135,7 @@ func addENOSYS(program []unix.SockFilter) ([]unix.SockFilter, error) {
 	}
 
 	return append(program,
-		unix.SockFilter{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the call's number
+		loadCallNumber,
 		unix.SockFilter{Code: jumpIfGreater, K: newest, Jf: 1},
 		refuse(unix.ENOSYS),
 		refuse(unix.EPERM),

@@ -19,8 +19,6 @@ import (
 	"shoal.dev/shoal/test/need"
 )
 
-const loadWord = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-
 // call holds the words of the kernel's struct seccomp_data: number, architecture, address and six arguments.
 type call [16]uint32
 
@@ -58,20 +56,20 @@ func boundaries(program []unix.SockFilter) []uint32 {
 	return slices.Compact(values)
 }
 
-// checkVerdicts compares program with its merged form for each of its boundaries as the number of a call.
+// checkVerdicts compares program with its rewritten form for each of its boundaries as the number of a call.
 func checkVerdicts(t rapid.TB, program []unix.SockFilter, architecture uint32) {
-	merged := mergeRanges(program)
-	before, after := interpret(program), interpret(merged)
+	rewritten := useBinarySearch(program)
+	before, after := interpret(program), interpret(rewritten)
 	if before == nil {
 		return
 	}
 	if after == nil {
-		t.Fatalf("%v became invalid: %v", program, merged)
+		t.Fatalf("%v became invalid: %v", program, rewritten)
 	}
 
 	for _, number := range boundaries(program) {
 		if c := (call{number, architecture}); before(c) != after(c) {
-			t.Fatalf("%v became %v: call %v gets %#x, want %#x", program, merged, c[:2], after(c), before(c))
+			t.Fatalf("%v became %v: call %v gets %#x, want %#x", program, rewritten, c[:2], after(c), before(c))
 		}
 	}
 }
@@ -118,7 +116,7 @@ func drawProgram(t *rapid.T) []unix.SockFilter {
 	return program
 }
 
-func TestMergeRangesKeepsVerdicts(t *testing.T) {
+func TestBinarySearchKeepsVerdicts(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		program := drawProgram(t)
 		if interpret(program) == nil {
@@ -140,20 +138,50 @@ func allowThree(first uint32) []unix.SockFilter {
 	}
 }
 
-func TestMergeRangesLeavesAlone(t *testing.T) {
+func TestBinarySearchLeavesAlone(t *testing.T) {
 	for name, program := range map[string][]unix.SockFilter{
-		"numbers that wrap":   allowThree(math.MaxUint32),
+		"no instruction":      nil,
+		"no verdict":          allowThree(7)[:1],
 		"a jump past the end": allowThree(7)[:5],
-		"a jump into the run": slices.Insert(allowThree(7), 1, unix.SockFilter{Code: jumpAlways, K: 1}),
 	} {
-		if got := mergeRanges(program); !slices.Equal(got, program) {
+		if got := useBinarySearch(program); !slices.Equal(got, program) {
 			t.Errorf("%s: %v became %v", name, program, got)
 		}
 	}
 }
 
-func FuzzMergeRanges(f *testing.F) {
-	for _, first := range []uint32{0, 7, math.MaxUint32 - 2} {
+// A conditional jump skips at most 255 instructions.
+func TestBinarySearchReachesDistantTargets(t *testing.T) {
+	for _, calls := range []uint32{126, 127, 128, 129, 255, 256, 600} {
+		program := []unix.SockFilter{loadCallNumber}
+		for i := range calls {
+			program = append(program,
+				unix.SockFilter{Code: jumpIfEqual, K: 2 * i, Jf: 1},
+				unix.SockFilter{Code: unix.BPF_RET, K: 1 + i%7})
+		}
+
+		checkVerdicts(t, append(program, unix.SockFilter{Code: unix.BPF_RET}), 0)
+	}
+}
+
+// countLongestPath returns the most instructions that program can run.
+func countLongestPath(program []unix.SockFilter) int {
+	from := make([]int, len(program))
+	for i, op := range slices.Backward(program) {
+		switch op.Code {
+		case unix.BPF_RET:
+			from[i] = 1
+		case jumpAlways:
+			from[i] = 1 + from[i+1+int(op.K)]
+		default:
+			from[i] = 1 + max(from[i+1+int(op.Jt)], from[i+1+int(op.Jf)])
+		}
+	}
+	return from[0]
+}
+
+func FuzzBinarySearch(f *testing.F) {
+	for _, first := range []uint32{0, 7, math.MaxUint32 - 2, math.MaxUint32} {
 		seed, _ := binary.Append(nil, binary.NativeEndian, slices.Concat(allowThree(first)[:4], allowThree(20)))
 		f.Add(seed, first)
 	}
@@ -218,14 +246,17 @@ func compileDefaultProfile(t *testing.T) []unix.SockFilter {
 	return program
 }
 
-func TestMergeRangesOfDefaultProfile(t *testing.T) {
+func TestBinarySearchOfDefaultProfile(t *testing.T) {
 	program := compileDefaultProfile(t)
-	merged := mergeRanges(program)
-	if len(merged) > len(program)/2 {
-		t.Errorf("%d instructions became %d, want at most half", len(program), len(merged))
+	rewritten := useBinarySearch(program)
+	if len(rewritten) > len(program)/2 {
+		t.Errorf("%d instructions became %d, want at most half", len(program), len(rewritten))
+	}
+	if longest := countLongestPath(rewritten); longest > len(program)/10 {
+		t.Errorf("a call may take %d instructions, want at most a tenth of %d", longest, len(program))
 	}
 
-	before, after := interpret(program), interpret(merged)
+	before, after := interpret(program), interpret(rewritten)
 	compare := func(c call) {
 		if got, want := after(c), before(c); got != want || want == -1 {
 			t.Fatalf("call %#x gets %#x, want %#x", c, got, want)
