@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
@@ -173,6 +174,8 @@ type execLaunch struct {
 	streams     engine.Streams
 	mergeOutput bool // stderr goes to streams.Stdout
 	consoleSize *[2]uint
+	// mainProcess, if set, keeps the container's main process from one launch to the next.
+	mainProcess *atomic.Pointer[specs.Process]
 }
 
 // launchExec starts the command with its standard streams connected to FIFOs.
@@ -181,7 +184,12 @@ func (e *Engine) launchExec(ctx context.Context, ex *ledger.Exec, o execLaunch) 
 	defer cancel()
 
 	c := ex.Container
-	proc, err := e.execProcess(ctx, c, &ex.Request)
+	main, err := e.readMainProcess(ctx, c.ID, o.mainProcess)
+	if err != nil {
+		return nil, err
+	}
+
+	proc, err := ocispec.ExecProcess(main, c, &ex.Request)
 	if err != nil {
 		return nil, err
 	}
@@ -269,13 +277,17 @@ func (e *Engine) watchExec(ctx context.Context, ex *ledger.Exec, p *execPipes) {
 	}()
 }
 
-// execProcess returns the OCI process for an exec, based on the spec with which the container was started.
-func (e *Engine) execProcess(
+// readMainProcess returns the process with which a container was started. cache may be nil.
+func (e *Engine) readMainProcess(
 	ctx context.Context,
-	c *ledger.Container,
-	r *container.ExecCreateRequest,
+	id string,
+	cache *atomic.Pointer[specs.Process],
 ) (*specs.Process, error) {
-	rec, err := e.containers.Get(ctx, c.ID)
+	if cache != nil && cache.Load() != nil {
+		return cache.Load(), nil
+	}
+
+	rec, err := e.containers.Get(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -285,7 +297,10 @@ func (e *Engine) execProcess(
 		return nil, err
 	}
 
-	return ocispec.ExecProcess(spec.Process, c, r)
+	if cache != nil {
+		cache.Store(spec.Process)
+	}
+	return spec.Process, nil
 }
 
 // execError trims the error of a failed exec to runc's message, as Docker reports it.

@@ -7,9 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
@@ -70,13 +72,15 @@ func (e *Engine) watchHealth(c *ledger.Container) {
 		h = check.InitialHealth(nil)
 	}
 
+	var mainProcess atomic.Pointer[specs.Process] // each start of the container gets a new watch
 	e.probes.Start(e.runCtx, c.ID, health.Watch{
 		Check:   check,
 		Started: c.State.StartedAt,
 		Health:  h,
 		Probe: func(ctx context.Context, out io.Writer, running func()) (int, error) {
 			e.waitForLeases(ctx, c)
-			return e.runProbe(ctx, c.ID, check, out, running)
+			launch := execLaunch{streams: engine.Streams{Stdout: out}, mergeOutput: true, mainProcess: &mainProcess}
+			return e.runProbe(ctx, c.ID, check, launch, running)
 		},
 		Publish: func(ctx context.Context, h *container.Health) { e.publishHealth(ctx, c.ID, h) },
 	})
@@ -110,7 +114,7 @@ func (e *Engine) runProbe(
 	ctx context.Context,
 	id string,
 	check *health.Check,
-	out io.Writer,
+	launch execLaunch,
 	onStarted func(),
 ) (int, error) {
 	ex, err := e.execs.Add(e.ledger, id, container.ExecCreateRequest{
@@ -140,7 +144,7 @@ func (e *Engine) runProbe(
 
 	// Do not cancel a launch halfway, which would leave the process in an unknown state.
 	runCtx := e.withNamespace(e.runCtx)
-	p, err := e.launchExec(runCtx, ex, execLaunch{streams: engine.Streams{Stdout: out}, mergeOutput: true})
+	p, err := e.launchExec(runCtx, ex, launch)
 	if err != nil {
 		err = execError(ex, err)
 		ex.MarkFailed(execExitCode(err))

@@ -23,12 +23,13 @@ import (
 // maxUserDBSize limits how many bytes of a container's passwd and group files are read.
 const maxUserDBSize = 4 << 20
 
-// ExecProcess turns p, the main process of the running container c, into the process of an exec. It modifies p.
+// ExecProcess returns the process of an exec in the running container c, whose main process is p.
 func ExecProcess(p *specs.Process, c *ledger.Container, r *container.ExecCreateRequest) (_ *specs.Process, err error) {
 	if p == nil || p.Capabilities == nil {
 		return nil, fmt.Errorf("container %s has no record of how it was started", c.ID[:12])
 	}
 
+	p = new(*p)
 	p.Terminal = r.Tty
 	p.Args = withVariables(c, r.Cmd, r.Env)
 	p.ConsoleSize = nil
