@@ -144,6 +144,9 @@ type Agent struct {
 	runCtx context.Context // Run's context; runners and pulls use it to outlive a session
 
 	limiter *priorityLimiter // bounds concurrent container creations, starts and removals
+
+	stoppingTasks atomic.Int32 // how many runners are in shutDown
+
 	clock   swarmClock
 	outbox  outbox
 	applier networkApplier

@@ -116,9 +116,9 @@ func (l *priorityLimiter) deactivateLocked(p *permit) {
 	l.grantLocked()
 }
 
-// backlog returns the number of calls that wait for a permit.
-func (l *priorityLimiter) backlog() int {
+// countCalls returns the number of calls that use the CPU or wait for a permit.
+func (l *priorityLimiter) countCalls() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.waiters[priorityNormal]) + len(l.waiters[priorityUrgent])
+	return l.active + len(l.waiters[priorityNormal]) + len(l.waiters[priorityUrgent])
 }

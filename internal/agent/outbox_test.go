@@ -26,6 +26,8 @@ func TestUrgentStates(t *testing.T) {
 		{running, running, true, false},
 		{swarm.TaskStateFailed, running, true, true},
 		{swarm.TaskStateShutdown, swarm.TaskStateShutdown, true, true},
+		{swarm.TaskStateShutdown, swarm.TaskStateRemove, false, true},
+		{swarm.TaskStateShutdown, swarm.TaskStateRemove, true, false},
 	} {
 		if got := isUrgent(c.state, c.desired, c.busy); got != c.want {
 			t.Errorf("isUrgent(%s, %s, %t) = %t", c.state, c.desired, c.busy, got)

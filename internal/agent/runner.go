@@ -207,20 +207,25 @@ func (r *runner) statusMessageLocked() protocol.TaskStatus {
 }
 
 func (r *runner) queueStatusLocked() {
-	backlog := r.agent.limiter.backlog()
-	delay := min(minStatusDelay+time.Duration(backlog)*statusDelayPerCall, maxStatusDelay)
+	calls := r.agent.limiter.countCalls()
+	if r.task.DesiredState == swarm.TaskStateRemove {
+		calls = int(r.agent.stoppingTasks.Load())
+	}
+
+	isBusy := calls > 1 // one may be the task's own
+	delay := min(minStatusDelay+time.Duration(calls)*statusDelayPerCall, maxStatusDelay)
 
 	// Managers spare a task that is meant to end, such as a migration, once they know that it has started.
 	policy := r.task.Spec.RestartPolicy
 	endless := policy == nil || policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny
-	if r.client != nil || isUrgent(r.status.State, r.task.DesiredState, backlog > 0 && endless) {
+	if r.client != nil || isUrgent(r.status.State, r.task.DesiredState, isBusy && endless) {
 		delay = 0
 	}
 
 	r.agent.outbox.put(r.statusMessageLocked(), delay)
 }
 
-// isUrgent reports whether the managers need a state at once. busy is true while calls queue for the engine.
+// isUrgent reports whether the managers need a state at once. busy is true while the engine works on other tasks.
 func isUrgent(state, desired swarm.TaskState, busy bool) bool {
 	switch state {
 	case swarm.TaskStateAccepted, swarm.TaskStatePreparing:
@@ -229,6 +234,8 @@ func isUrgent(state, desired swarm.TaskState, busy bool) bool {
 		return desired == swarm.TaskStateReady
 	case swarm.TaskStateStarting, swarm.TaskStateRunning: // the statuses of other tasks follow
 		return !busy
+	case swarm.TaskStateShutdown: // a task that is being removed has no successor that waits for it
+		return !busy || desired != swarm.TaskStateRemove
 	}
 
 	return true
@@ -283,7 +290,10 @@ func (r *runner) run(ctx context.Context) {
 		}
 	}
 
-	if !r.shutDown(ctx) {
+	r.agent.stoppingTasks.Add(1)
+	hasStopped := r.shutDown(ctx)
+	r.agent.stoppingTasks.Add(-1)
+	if !hasStopped {
 		return
 	}
 
