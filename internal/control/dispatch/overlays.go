@@ -71,6 +71,16 @@ func nextOverlays(
 	return next, nodes
 }
 
+// countChangedEntries returns the number of names and endpoints in the dirty networks that differ from those in old.
+func (set overlaySet) countChangedEntries(old overlaySet, dirty dirtyNetworks) (count int) {
+	for id := range dirty.networks {
+		if o := set[id]; o != nil && o != old[id] {
+			count += len(o.value.Names) + len(o.value.Endpoints)
+		}
+	}
+	return count
+}
+
 // appendPeers appends the IDs of the nodes with a task on the network, which may be nil.
 func (o *overlayView) appendPeers(nodes []string) []string {
 	if o != nil {

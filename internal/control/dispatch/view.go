@@ -113,13 +113,18 @@ func (s *Server) runViews(ctx context.Context) error {
 		}
 
 		d.trackMembers(events)
-		v, err = s.buildView(v, d, snap, version, networksDirtiedBy(events, snap))
+		changed, oldOverlays := networksDirtiedBy(events, snap), v.overlays
+		v, err = s.buildView(v, d, snap, version, changed)
 		if err != nil {
 			return err
 		}
 
 		s.publishView(v, events)
-		gap := pacer.pause(time.Now(), time.Since(began), s.changesSent.Swap(0))
+		gap := pacer.pause(time.Now(), viewCost{
+			took:           time.Since(began),
+			frames:         s.changesSent.Swap(0),
+			overlayEntries: v.overlays.countChangedEntries(oldOverlays, changed),
+		})
 		if len(events) == 0 {
 			continue
 		}
