@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"maps"
 	"reflect"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -22,7 +24,7 @@ func unshare(v reflect.Value) {
 	switch kind := v.Kind(); {
 	case !v.CanSet():
 	case kind == reflect.Struct:
-		for i := range v.NumField() {
+		for _, i := range listSharedFields(v.Type()) {
 			unshare(v.Field(i))
 		}
 	case kind == reflect.Pointer && !v.IsNil():
@@ -35,12 +37,47 @@ func unshare(v reflect.Value) {
 			}
 		}
 	case kind == reflect.Map && !v.IsNil():
+		if labels, isLabels := reflect.TypeAssert[map[string]string](v); isLabels {
+			v.Set(reflect.ValueOf(maps.Clone(labels)))
+			return
+		}
+
 		m := reflect.MakeMapWithSize(v.Type(), v.Len())
 		for it := v.MapRange(); it.Next(); {
 			m.SetMapIndex(it.Key(), copyValue(it.Value()))
 		}
 		v.Set(m)
 	}
+}
+
+// sharedFields caches the results of listSharedFields, by type.
+var sharedFields sync.Map
+
+// listSharedFields returns the indexes of the exported fields of a struct that an assignment does not copy in full.
+func listSharedFields(t reflect.Type) []int {
+	if known, ok := sharedFields.Load(t); ok {
+		return known.([]int)
+	}
+
+	var indexes []int
+	for i := range t.NumField() {
+		if field := t.Field(i); field.IsExported() && holdsReferences(field.Type) {
+			indexes = append(indexes, i)
+		}
+	}
+
+	sharedFields.Store(t, indexes)
+	return indexes
+}
+
+func holdsReferences(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Map:
+		return true
+	case reflect.Struct:
+		return len(listSharedFields(t)) > 0
+	}
+	return false
 }
 
 // ShallowCopy copies the record's top level, at a fraction of the cost of [Object.Clone]. The caller may assign to

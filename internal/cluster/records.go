@@ -122,7 +122,7 @@ type SlotNode struct {
 	Node string
 }
 
-// Task is one attempt to run a service's container on a node. Status, RunningAt and EndedAt are its state part.
+// Task is one attempt to run a service's container on a node. [Task.MergeState] lists its state part.
 // Everything else, including the desired state, node and addresses, is its spec part.
 type Task struct {
 	swarm.Task
