@@ -206,6 +206,10 @@ func fingerprint(tables []Table) ([]byte, error) {
 				return nil, fmt.Errorf("read nftables: %w", err)
 			}
 
+			if kind == unix.NFT_MSG_GETTABLE && len(msgs) == 0 {
+				break // most containers lack most tables
+			}
+
 			for _, m := range msgs {
 				if kind != unix.NFT_MSG_GETSET || !t.isDynamicSet(m) {
 					h.Write(m)
