@@ -13,8 +13,10 @@ import (
 const (
 	// transientUnitsDir has a file for each scope, for as long as systemd knows it in any state.
 	transientUnitsDir = "/run/systemd/transient"
-	// scopeEndTimeout is how long systemd gets to remove an empty scope by itself.
-	scopeEndTimeout = 250 * time.Millisecond
+	// scopeEndTimeout is how long systemd gets to remove an empty scope by itself. In a burst of stops it lags by
+	// some tenths of a second, and asking it through the runtime would only add to its work.
+	scopeEndTimeout = time.Second
+	maxScopePause   = 100 * time.Millisecond
 )
 
 // findScopeFile returns the file in unitsDir of the innermost scope that contains a container's cgroups, or "".
@@ -44,7 +46,7 @@ func awaitScopeEnd(scopeFile string) bool {
 	}
 
 	deadline := time.Now().Add(scopeEndTimeout)
-	for pause := time.Millisecond; ; pause *= 2 {
+	for pause := time.Millisecond; ; pause = min(2*pause, maxScopePause) {
 		if _, err := os.Stat(scopeFile); err != nil {
 			return errors.Is(err, fs.ErrNotExist)
 		}
