@@ -22,6 +22,7 @@ import (
 	"github.com/containerd/plugin/registry"
 
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
+	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/timerslack"
 )
 
@@ -72,6 +73,7 @@ func registerTaskService(reaper *reaper, sigchld chan<- os.Signal) {
 			}
 
 			debug.SetGCPercent(gcPercent)
+			go heap.ReleaseAtRest(ic.Context)
 			timerslack.Raise()
 			syscall.CloseOnExec(listenerFD) // in a child, it would make a dead shim look alive
 			signal.Notify(sigchld, syscall.SIGCHLD)

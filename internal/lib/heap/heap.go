@@ -41,7 +41,7 @@ const (
 
 	// On a small server, one part in roomParts of the limit takes the place of minRoomBytes. The few objects that survive
 	// a burst are scattered over all of its room, and keep much of it from going back to the kernel.
-	// Below smallLimitBytes, no heap gets more than that part or busyPercent.
+	// Below smallLimitBytes, no heap gets more than that part or busyPercent, and one at rest gets calmPercent.
 	roomParts       = 128
 	smallLimitBytes = 1 << 30
 
@@ -171,7 +171,7 @@ func roomPercent(live, limit uint64, rate float64) int {
 	least := min(fullPercent, max(calmPercent, minRoom))
 	most := min(fullPercent, max(busyPercent, percentOf(largeBytes)))
 	if limit < smallLimitBytes {
-		most = busyPercent
+		least, most = calmPercent, busyPercent
 	}
 	most = max(most, min(burstPercent, minRoom))
 

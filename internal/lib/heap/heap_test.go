@@ -207,6 +207,12 @@ func TestASmallServerHasLessRoom(t *testing.T) {
 			t.Errorf("with %d MB, a burst has %d %% of room, want %d %%", limit/mb, got, want)
 		}
 	}
+
+	for limit, want := range map[uint64]int{800 * mb: 25, 3200 * mb: 100} {
+		if got := roomPercent(10*mb, limit, mb/10); got != want {
+			t.Errorf("with %d MB, a process at rest has %d %% of room, want %d %%", limit/mb, got, want)
+		}
+	}
 }
 
 func TestReleaseAtRest(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/network/dns"
 )
 
@@ -83,6 +84,10 @@ func Run() error {
 		runOpener(parent.conn)
 		return nil
 	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go heap.ReleaseAtRest(ctx)
 
 	s := newServer(socketPath)
 	for daemon := parent; daemon != nil; daemon = s.awaitDaemon() {
