@@ -264,18 +264,18 @@ from-source: ## go install of a release, and go build in a clone
 
 ##@ Measure and record
 
-bench: prereqs bin/docker bin/sshd build host-programs images software clients ## the figures of bench/README.md, on the lab
+bench: prereqs bin/docker bin/sshd build host-programs images software docker-client bin/compose5 ## the figures of bench/README.md, on the lab
 	$(CRUN) go run ./bench/cmd/bench
 
 ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
 RUNS     ?= 2
 RUNTIMES ?= crun,runc
 
-cost: prereqs bin/docker bin/sshd build host-programs images software clients ## what containers and tasks cost, beside a build: BASE=DIR
+cost: prereqs bin/docker bin/sshd build host-programs images software docker-client bin/compose5 ## what containers and tasks cost, beside a build: BASE=DIR
 	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
 cost-systemd: ONLY = (probe|start 100)( with mounts)?|boot
-cost-systemd: prereqs bin/systemd-host build host-programs images software clients ## the same with systemd, beside Debian 13's Docker
+cost-systemd: prereqs bin/systemd-host build host-programs images software docker-client bin/compose5 ## the same with systemd, beside Docker, Podman and crun alone
 	go run ./bench/cmd/bench -systemd -runs $(RUNS) -base '$(BASE)' -only '^($(ONLY))$$'
 
 picture: prereqs bin/sshd build images ## record the README's picture, and time its commands
@@ -352,6 +352,7 @@ bin/images/.made: lab/images/images.go $(wildcard lab/images/hello/*.go) /bin/bu
 software: bin/software/.made ## real servers and Python, as images for the lab
 
 bin/software/.made: $(filter-out %_test.go,$(wildcard lab/images/*.go)) $(shell find lab/images/software -type f)
+	@$(NEED) /usr/bin/python3:python3
 	@build='env CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab software'; \
 		$$build || { echo "Trying again with a fresh list of packages."; apt-get -qq update && $$build; }
 	@touch $@

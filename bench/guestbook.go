@@ -76,7 +76,7 @@ func (tb *testbed) copyGuestbook(ctx context.Context) error {
 
 func (tb *testbed) deployProject(ctx context.Context) error {
 	if tb.needsRegistry {
-		return tb.runInApp(ctx, filepath.Join(tb.lab.Root, "bin", "clients", "compose"), "up", "--build", "--wait")
+		return tb.runInApp(ctx, tb.composeProgram(), "up", "--build", "--wait")
 	}
 	return tb.deployApp(ctx)
 }
@@ -154,4 +154,8 @@ func (tb *testbed) visitProject(ctx context.Context) (string, error) {
 
 	page, err := io.ReadAll(resp.Body)
 	return string(page), err
+}
+
+func (tb *testbed) composeProgram() string {
+	return filepath.Join(tb.lab.Root, "bin", "compose5", "bin", "docker-compose")
 }

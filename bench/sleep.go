@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"net/netip"
-	"path/filepath"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -106,7 +105,7 @@ func measureWakingGuestbook(ctx context.Context, tb *testbed, r *Report, _ int) 
 	}
 
 	compose := func(verb string) func() error {
-		return func() error { return tb.runInApp(ctx, filepath.Join(tb.lab.Root, "bin", "clients", "compose"), verb) }
+		return func() error { return tb.runInApp(ctx, tb.composeProgram(), verb) }
 	}
 	return tb.timePeerStart(ctx, r, figure, compose("stop"), compose("start"))
 }

@@ -63,6 +63,7 @@ enable_daemon() {
 	esac
 
 	offline_systemctl enable $unit
+	offline_systemctl mask tmp.mount # it would hide a clone in /tmp
 	offline_systemctl mask podman-restart.service podman-auto-update.service podman-clean-transient.service
 	[ $unit = podman.service ] || offline_systemctl mask podman.service podman.socket
 	[ $unit = docker.service ] || offline_systemctl mask docker.service docker.socket containerd.service

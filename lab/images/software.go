@@ -236,8 +236,13 @@ func (r recipe) buildLayer(ctx context.Context, packages []string) (v1.Layer, er
 		return nil, err
 	}
 
+	bytecode, err := compilePythonLibraries(ctx, packaged)
+	if err != nil {
+		return nil, err
+	}
+
 	byName := map[string]entry{}
-	for _, e := range slices.Concat(packaged, own, r.extra) {
+	for _, e := range slices.Concat(packaged, bytecode, own, r.extra) {
 		byName[strings.TrimSuffix(e.header.Name, "/")] = e
 	}
 
