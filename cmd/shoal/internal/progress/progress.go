@@ -17,6 +17,7 @@ import (
 	"github.com/docker/cli/cli/streams"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -230,6 +231,7 @@ func (s *Step) addLine(line string) {
 
 // Quote returns a line of a program's output as it is shown: indented, and without control characters.
 func Quote(line string) string {
+	line = string(logquery.StripColors([]byte(line)))
 	line = strings.TrimRight(line, "\r\n")
 	line = line[strings.LastIndexByte(line, '\r')+1:] // as a terminal shows it
 	return strings.TrimRight(outputPrefix+daemon.Printable(line), " ")

@@ -41,6 +41,12 @@ func TestLogGetsAllOutputAndFewStatuses(t *testing.T) {
 	}
 }
 
+func TestQuoteDropsColors(t *testing.T) {
+	if got, want := Quote("\x1b[31mapp crashed\x1b[39m\n"), "    | app crashed"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 var eraseLines = regexp.MustCompile(`\r\x1b\[(\d+)A\x1b\[J`)
 
 // render returns the lines that a terminal shows after the output.

@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -74,15 +75,27 @@ func readTail(ctx context.Context, api client.APIClient, task string, lines int)
 	}
 	defer logs.Close()
 
-	var out bytes.Buffer
-	limited := &io.LimitedReader{R: logs, N: maxReadSize}
-	_, _ = stdcopy.StdCopy(&out, &out, limited) // partial output is fine
-	return out.String(), limited.N > 0
+	stream, _ := io.ReadAll(io.LimitReader(logs, maxReadSize)) // partial output is fine
+	return decodeStream(stream), len(stream) < maxReadSize
+}
+
+// decodeStream returns the text of a log. The log of a task with a terminal is plain text. Any other consists of
+// frames, which begin with the number of their stream.
+func decodeStream(stream []byte) string {
+	if len(stream) == 0 || stream[0] > byte(stdcopy.Systemerr) {
+		return string(stream)
+	}
+
+	var out strings.Builder
+	_, _ = stdcopy.StdCopy(&out, &out, bytes.NewReader(stream)) // the last frame may be cut off
+	return out.String()
 }
 
 // Quote marks each line of a log's excerpt as a program's output, and adds a hint if the program has failed to connect
 // to localhost.
 func Quote(log string) string {
+	log = string(logquery.StripColors([]byte(log))) // they would hide the words that mark an error
+
 	var quoted strings.Builder
 	dialsLoopback := false
 	for _, line := range chooseLines(slices.Collect(strings.Lines(log))) {

@@ -1,9 +1,13 @@
 package tasklog
 
 import (
+	"context"
+	"io"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/moby/moby/client"
 )
 
 func TestLogOfARefusedLocalhostGetsAHint(t *testing.T) {
@@ -54,6 +58,10 @@ var crashes = map[string]struct{ log, want string }{
 		log:  "panic: assignment to entry in nil map\n\ngoroutine 1 [running]:\n" + frames("main.load()\n\t/src/main.go:9"),
 		want: "panic: assignment to entry in nil map",
 	},
+	"a log in color": {
+		log:  "\x1b[31mERROR\x1b[39m no database\n" + frames("\x1b[32mINFO\x1b[39m closing"),
+		want: "| ERROR no database",
+	},
 	"a plain log": {
 		log:  "2026/01/02 [emerg] 1#1: unknown directive \"lisen\"\n" + frames("2026/01/02 [notice] 1#1: exit"),
 		want: `unknown directive "lisen"`,
@@ -78,6 +86,29 @@ func TestExcerptOfALogWithoutAnEarlierErrorIsItsEnd(t *testing.T) {
 	} {
 		if got := strings.Join(chooseLines(slices.Collect(strings.Lines(log))), ""); got != want {
 			t.Errorf("%q: got %q, want %q", log, got, want)
+		}
+	}
+}
+
+// logClient answers every request for a task's log with the same stream.
+type logClient struct {
+	client.APIClient
+	stream string
+}
+
+func (c logClient) TaskLogs(context.Context, string, client.TaskLogsOptions) (client.TaskLogsResult, error) {
+	return io.NopCloser(strings.NewReader(c.stream)), nil
+}
+
+func TestLogIsReadWithAndWithoutATerminal(t *testing.T) {
+	for stream, want := range map[string]string{
+		"": "",
+		"\x02\x00\x00\x00\x00\x00\x00\x08no file\n": "    | no file\n",
+		"no file\r\n": "    | no file\n",
+		"no\r\n":      "    | no\n",
+	} {
+		if got := Read(t.Context(), logClient{stream: stream}, "task"); got != want {
+			t.Errorf("%q: got %q, want %q", stream, got, want)
 		}
 	}
 }
