@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -57,5 +58,30 @@ func TestARollbackToAStoppedServiceDoesNotSayThatItRuns(t *testing.T) {
 	got := r.advise(shoalapi.Stack{RollbackTarget: 3, Services: []shoalapi.StackService{web.StackService}}, nil)
 	if want := "Revision 4 was rolled back.\nweb is stopped, as it was before.\n" + adviceToFix; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestRollbackOfAProgramThatMayHaveMigratedNamesTheCheckpoint(t *testing.T) {
+	for name, c := range map[string]struct {
+		writers []string // the services whose volumes have a checkpoint
+		state   string   // of the stage that changes web
+		want    bool
+	}{
+		"a database beside it": {[]string{"db", "web"}, "failed", true},
+		"only its own volumes": {[]string{"web"}, "failed", false},
+		"no checkpoint":        {nil, "failed", false},
+		"it has not started":   {[]string{"db"}, "waiting", false},
+	} {
+		r := &rollout{stack: "shop", outcome: cluster.Outcome{Number: 4, Service: "web", WentBack: true}}
+		r.stages = []shoalapi.Stage{
+			{Name: cluster.StageCheckpoint, Services: c.writers, State: "done"},
+			{Name: cluster.StageServices, Services: []string{"web"}, State: c.state},
+		}
+
+		checkpoints := []shoalapi.StackCheckpoint{{Revision: 3, Before: 4, IsChosen: true}}
+		got := r.advise(shoalapi.Stack{RollbackTarget: 3, Checkpoints: checkpoints}, nil)
+		if strings.Contains(got, "shoal stack rollback --with-data --to 3 shop") != c.want {
+			t.Errorf("%s: got\n%s\nwant the command that takes the data back: %t", name, got, c.want)
+		}
 	}
 }

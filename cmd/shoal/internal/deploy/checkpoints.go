@@ -136,8 +136,20 @@ func (r *rollout) describeWayBack(stack shoalapi.Stack) []string {
 		return []string{"To take the data back too:\n  " + command}
 	case r.hasStage("failed", cluster.StageSteps):
 		return []string{"If the migration has left the data half changed:\n  " + command}
+	case r.outcome.WentBack && r.mayHaveMigratedAtStart():
+		return []string{"If the new version has migrated a database, take the data back too:\n  " + command}
 	}
 	return nil
+}
+
+// mayHaveMigratedAtStart reports whether the failed service was started beside another service with data. Many programs
+// migrate their database when they start, and Shoal sees only what they write to their own volumes.
+func (r *rollout) mayHaveMigratedAtStart() bool {
+	isOther := func(service string) bool { return service != r.outcome.Service }
+	hasOtherData := slices.ContainsFunc(r.stages, func(s shoalapi.Stage) bool {
+		return s.Name == cluster.StageCheckpoint && s.State == "done" && slices.ContainsFunc(s.Services, isOther)
+	})
+	return hasOtherData && r.hasStage("failed", cluster.StageCanaries, cluster.StageServices)
 }
 
 // wasLiveSince reports whether a later revision than the given one has been live.
