@@ -42,8 +42,7 @@ func (p *project) warnOfDrift(ctx context.Context, names []string, usedImage, co
 	switch {
 	case errdefs.IsPermissionDenied(err): // a viewer may not see the deployed values
 	case err != nil:
-		reason, _, _ := strings.Cut(err.Error(), "\n")
-		warning := "WARNING: cannot compare this folder with what is deployed: " + reason
+		warning := "WARNING: cannot compare this folder with what is deployed: " + findFirstMessage(err)
 		fmt.Fprintf(p.cli.Err(), "%s\n%sFor details:\n  %s\n",
 			progress.Wrap(warning, "  "), consequence, p.spellUp("--dry-run", names))
 	case len(lines) > 0:
@@ -102,4 +101,10 @@ func (p *project) spellUp(flag string, names []string) string {
 		}
 	}
 	return strings.Join(slices.Concat(words, []string{"up", "-d", flag}, names), " ")
+}
+
+// findFirstMessage returns the first line of an error, joined with the indented lines into which it was wrapped.
+func findFirstMessage(err error) string {
+	message, _, _ := strings.Cut(strings.ReplaceAll(err.Error(), "\n  ", " "), "\n")
+	return message
 }
