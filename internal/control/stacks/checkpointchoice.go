@@ -201,7 +201,8 @@ func (all checkpointList) choose(stack *cluster.Stack, r shoalapi.StackRestore) 
 
 // refuseWithoutCheckpoint says why a stack has no checkpoint, as far as that is known.
 func refuseWithoutCheckpoint(snap *store.Snapshot, stack *cluster.Stack) error {
-	why := fmt.Sprintf("Without the label %s, a deploy takes one only if that is cheap,\nand keeps it for a day",
+	why := fmt.Sprintf("A deploy takes one only before new code or a migration.\n"+
+		"Without the label %s, it does so only if that is cheap,\nand keeps the checkpoint for a day",
 		cluster.LabelCheckpoint)
 	if o := stack.Latest(); o.NoCheckpoint != "" {
 		why = fmt.Sprintf("Revision %d took none: %s", o.Number, o.NoCheckpoint)

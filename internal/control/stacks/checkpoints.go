@@ -35,13 +35,29 @@ func rollsOutImage(snap *store.Snapshot, r *cluster.Rollout) bool {
 	})
 }
 
+// rollsOutFiles reports whether a service gets other files from the project's folder. With a mount such as .:/app,
+// those are its program.
+func rollsOutFiles(snap *store.Snapshot, r *cluster.Rollout) bool {
+	return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
+		s, exists := store.Get[*cluster.Service](snap, c.ID)
+		if !exists || c.Spec == nil || !cluster.BehaviorOf(c.Spec.Labels).TakesCheckpoints {
+			return false
+		}
+
+		// The files reach a task as the image of a mount.
+		before := cluster.ImageRefs(&cmp.Or(s.SpecInForce(), &s.Spec).TaskTemplate)
+		after := cluster.ImageRefs(&c.Spec.TaskTemplate)
+		return !slices.Equal(slices.Collect(before), slices.Collect(after))
+	})
+}
+
 // planCheckpoint returns the checkpoint stage of a rollout, or nil if it needs none or gets none.
 func (s *submission) planCheckpoint(
 	snap *store.Snapshot,
 	r *cluster.Rollout,
 	specs rollout.Specs,
 ) *cluster.CheckpointStage {
-	mayChangeData := rollsOutMigration(r) || rollsOutImage(snap, r)
+	mayChangeData := rollsOutMigration(r) || rollsOutImage(snap, r) || rollsOutFiles(snap, r)
 	hasDataToLose := len(snap.StackServices(s.stack)) > 0 && snap.Preview(s.stack) == nil
 	if !s.rules().takesCheckpoint || !mayChangeData || !hasDataToLose || !snap.ManagersSupport(cluster.Level6) {
 		return nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -132,6 +133,39 @@ func TestWhichDeploysTakeACheckpoint(t *testing.T) {
 				}
 				if len(asked) > 0 {
 					r.want("s_db.1=1 s_web.1=1")
+				}
+			})
+		})
+	}
+}
+
+func TestChangedProjectFilesTakeACheckpoint(t *testing.T) {
+	withFiles := func(content string) specOption {
+		image := "swarm.alt/s/host@" + digest.FromString(content).String()
+		return func(s *swarm.ServiceSpec) {
+			s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeImage, Source: image, Target: "/app"}}
+		}
+	}
+
+	for name, test := range map[string]struct {
+		newPart     func(string, int, ...specOption) shoalapi.SubmittedService
+		files, want string
+	}{
+		"changed files":  {safePart, "files:2", "[s_data]"},
+		"the same files": {safePart, "files:1", "[]"},
+		"an older stack": {part, "files:2", "[]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				r.pushAs(r.Context(), "files:1")
+				r.pushAs(r.Context(), "files:2")
+
+				db := test.newPart("db", 1, writingTo("s_data", "1h"))
+				r.submit(db, test.newPart("web", 1, withFiles("files:1")))
+
+				out := r.submit(db, test.newPart("web", 1, withFiles(test.files), withVariable("A=1")))
+				if got := fmt.Sprint(out.Checkpointed); got != test.want {
+					r.Errorf("got a checkpoint of %s, want %s", got, test.want)
 				}
 			})
 		})

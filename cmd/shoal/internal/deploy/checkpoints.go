@@ -100,7 +100,7 @@ func (r *rollout) describeCheckpoint() string {
 	case newest.HasMigration:
 		return fmt.Sprintf("Checkpoint of %s before the migration: %s", volumes, progress.Seconds(newest.Took))
 	}
-	return fmt.Sprintf("Checkpoint of %s before the new image: %s", volumes, progress.Seconds(newest.Took))
+	return fmt.Sprintf("Checkpoint of %s before the new version: %s", volumes, progress.Seconds(newest.Took))
 }
 
 // findNewestCheckpoint returns the time of a stack's newest checkpoint, or zero.
