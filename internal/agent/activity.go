@@ -36,7 +36,8 @@ type activityHistory struct {
 	busySamples, calmSamples int
 
 	idleSince     time.Time
-	idleDiskBytes uint64 // as of idleSince
+	idleDiskBytes uint64    // as of idleSince
+	connectedAt   time.Time // when it last had an outbound connection
 }
 
 func (h *activityHistory) add(a engine.Activity, now time.Time) {
@@ -88,7 +89,7 @@ func (m *monitor) sampleActivity(ctx context.Context) bool {
 func (m *monitor) watchForIdleness(ctx context.Context, t *cluster.Task, age time.Duration) {
 	hasOwnTimeout := t.Readiness != nil && t.Readiness.Timeout > 0
 	if hasOwnTimeout || !cluster.BehaviorOf(t.Labels).HasReadyTimeout {
-		m.runner.updateStartup(func(s *cluster.Startup) { s.IsIdle = false })
+		m.runner.updateStartup(func(s *cluster.Startup) { s.IsIdle, s.IsOnlyConnected = false, false })
 		return
 	}
 	if age < sampleInterval || age > cluster.DefaultReadyTimeout || !m.sampleActivity(ctx) {
@@ -97,12 +98,16 @@ func (m *monitor) watchForIdleness(ctx context.Context, t *cluster.Task, age tim
 
 	// A program that waits for an answer, as to its ALTER TABLE, uses nothing but a connection.
 	if isWaiting, err := m.runner.agent.cfg.Host.HasOutboundConnection(m.info.State.Pid); isWaiting || err != nil {
-		m.activity.noteWork()
+		m.activity.connectedAt = m.activity.sampledAt
 	}
 
 	startPeriod := cmp.Or(m.info.Config.Healthcheck, &container.HealthConfig{}).StartPeriod
-	isIdle := time.Since(m.activity.idleSince) >= cluster.IdleTime && age >= startPeriod
-	m.runner.updateStartup(func(s *cluster.Startup) { s.IsIdle = isIdle })
+	isAtRest := time.Since(m.activity.idleSince) >= cluster.IdleTime && age >= startPeriod
+	wasConnected := time.Since(m.activity.connectedAt) < cluster.IdleTime
+	m.runner.updateStartup(func(s *cluster.Startup) {
+		s.IsIdle = isAtRest && !wasConnected
+		s.IsOnlyConnected = isAtRest && wasConnected
+	})
 }
 
 // watchSettling reports whether a running worker, which has no port or health check to show that it has started, is

@@ -177,7 +177,8 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 
 	if state == swarm.TaskStateRunning && r.status.State != state {
 		// These said why the task was not ready.
-		r.diagnosis.finding, r.diagnosis.startup.IsIdle = nil, false
+		r.diagnosis.finding = nil
+		r.diagnosis.startup.IsIdle, r.diagnosis.startup.IsOnlyConnected = false, false
 	}
 
 	r.status = swarm.TaskStatus{

@@ -159,7 +159,7 @@ func TestOnlyATaskThatDoesNothingIsIdle(t *testing.T) {
 				f.createTasks(task)
 
 				f.wantStartup(59*time.Second, cluster.Startup{})
-				f.wantStartup(5*time.Second, cluster.Startup{IsIdle: c.want})
+				f.wantStartup(5*time.Second, cluster.Startup{IsIdle: c.want, IsOnlyConnected: f.isConnected.Load()})
 			})
 		})
 	}

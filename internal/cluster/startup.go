@@ -25,6 +25,9 @@ const (
 type Startup struct {
 	// IsIdle means that the task is not ready, and has used no CPU, disk or outbound connection for [IdleTime].
 	IsIdle bool `json:",omitempty"`
+	// IsOnlyConnected means that the task would be idle but for an outbound connection. It may be waiting for an answer,
+	// or merely keep a pool of connections.
+	IsOnlyConnected bool `json:",omitempty"`
 	// IsSettling means that the task is a running worker whose start still uses the CPU, so it may yet crash.
 	IsSettling bool `json:",omitempty"`
 	// HasMissedPorts means that the node has waited in vain for at least one of the [Task.ExpectedPorts].
@@ -78,6 +81,22 @@ func (t *Task) HasListener() bool {
 
 	isOutward := func(socket netip.AddrPort) bool { return !socket.Addr().IsLoopback() }
 	return len(t.Sockets.Forwarded) > 0 || slices.ContainsFunc(t.Sockets.Listening, isOutward)
+}
+
+// HasNewListener reports whether the task is known to listen on an address or a port on which an earlier task did not.
+// Ports that the kernel has chosen do not count.
+func (t *Task) HasNewListener(earlier *Task) bool {
+	if t.Sockets == nil || earlier.Sockets == nil || len(earlier.Sockets.Only) > 0 {
+		return false
+	}
+
+	return slices.ContainsFunc(t.Sockets.Listening, func(socket netip.AddrPort) bool {
+		// Each task has an address of its own, so only loopback makes a difference.
+		isSame := func(old netip.AddrPort) bool {
+			return old.Port() == socket.Port() && old.Addr().IsLoopback() == socket.Addr().IsLoopback()
+		}
+		return socket.Port() < firstEphemeralPort && !slices.ContainsFunc(earlier.Sockets.Listening, isSame)
+	})
 }
 
 // ListensOnlyOnLoopback reports whether the task listens, and nothing outside its container can reach it.

@@ -98,7 +98,7 @@ func (v *View) findOthersReadyAt(s *cluster.Service) (at time.Time, areReady boo
 
 		tasks := v.tasksOf(name)
 		isFailing := func(t *cluster.Task) bool {
-			return (status.HasFailed(t) && t.EndedAt.After(v.rollout.StartedAt)) || (t.Startup.IsIdle && !t.Ended())
+			return (status.HasFailed(t) && t.EndedAt.After(v.rollout.StartedAt)) || (v.isIdle(t) && !t.Ended())
 		}
 		if slices.ContainsFunc(tasks, isFailing) && !s.DependsOn(name) {
 			continue

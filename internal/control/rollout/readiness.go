@@ -58,7 +58,7 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 		// The task's own verdict may be older than a timeout that this revision has raised.
 		isOverdue := t.Finding != nil && t.Finding.IsOverdue && t.WantsToRun() && !t.Ended()
 		switch {
-		case t.Startup.IsIdle && t.WantsToRun() && !t.Ended() && v.hadTimeToStart(s):
+		case v.isIdle(t) && t.WantsToRun() && !t.Ended() && v.hadTimeToStart(s):
 			cause := cmp.Or(t.Finding, &cluster.Finding{Message: "has not passed its health check"})
 			return v.Fail(c.Name, cause.Message+"; it has been idle for a minute")
 		case !isOverdue || !v.hasPassed(t.CreatedAt.Add(timeout)):
@@ -83,6 +83,22 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 		return v.Fail(c.Name, fmt.Sprintf("no node took its new task within %s: %s", timeout, reason))
 	}
 	return nil
+}
+
+// isIdle reports whether a task that is not ready has stopped working toward that. A task with an outbound connection
+// may be waiting for its migration, unless it has already opened its port in the wrong place.
+func (v *View) isIdle(t *cluster.Task) bool {
+	if !t.Startup.IsOnlyConnected || t.Finding == nil {
+		return t.Startup.IsIdle
+	}
+	if t.Finding.Kind != cluster.FindingWrongPort && t.Finding.Kind != cluster.FindingLoopback {
+		return false
+	}
+
+	// A port for metrics or a debugger opens before the migrations, but the last ready task had that port too.
+	tasks := slices.SortedFunc(v.snap.TasksByService(t.ServiceID), status.NewestFirst)
+	i := slices.IndexFunc(tasks, func(other *cluster.Task) bool { return !other.RunningAt.IsZero() })
+	return i >= 0 && t.HasNewListener(tasks[i])
 }
 
 // hadTimeToStart reports whether the stack's other services have been ready for so long that an idle task of this

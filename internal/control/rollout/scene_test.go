@@ -109,6 +109,13 @@ func (s *scene) do(command string) (err error) {
 		})
 	case "idle":
 		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) { t.Startup.IsIdle = true })
+	case "serves":
+		err = s.changeTask(args[0], swarm.TaskStateRunning, func(t *cluster.Task) { t.Sockets = parseSockets(args[1:]) })
+	case "connected":
+		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
+			t.Startup.IsOnlyConnected, t.Sockets = true, parseSockets(args[1:])
+			t.Finding = t.CheckPorts(nil, []uint16{80})
+		})
 	case "settling":
 		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
 			t.Startup.IsSettling = true
@@ -154,6 +161,14 @@ func (s *scene) settle() {
 			quietRounds = -1
 		}
 	}
+}
+
+func parseSockets(addresses []string) *cluster.Sockets {
+	sockets := &cluster.Sockets{}
+	for _, address := range addresses {
+		sockets.Listening = append(sockets.Listening, netip.MustParseAddrPort(address))
+	}
+	return sockets
 }
 
 // parseSubmission reads services such as "web v2 port, db v1 volume".
