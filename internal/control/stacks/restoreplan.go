@@ -97,7 +97,7 @@ func (s *submission) planRestore(
 	r.writeNotes(s.specs(), dumps)
 	r.plan.Notes = slices.Concat(r.plan.Notes, s.restoreNotes,
 		describeServiceChanges(snap, changes), describePause(snap, s.stack, s.specs()), describeRepetition(r.records),
-		describeOldData(r.records))
+		describeOldData(r.records), describeUnsavedData(snap, s.stack, r.records))
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}
