@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -112,13 +113,36 @@ func (v *View) hadTimeToStart(s *cluster.Service) bool {
 // reach, or nil. A port that is merely idle is no trouble, since it may be unused on purpose.
 func (v *View) findUnreachableTask(c *cluster.ServiceChange) *Trouble {
 	s := v.services[c.Name]
-	if s == nil || c.Spec == nil || c.Progress != cluster.ChangeMade || !cluster.WaitsForPorts(s.Spec.Labels) {
+	if s == nil || c.Spec == nil || c.Progress != cluster.ChangeMade {
+		return nil
+	}
+	return v.findUnreachableSince(s, v.rollout.StartedAt)
+}
+
+// FindNeverReached returns the trouble with a service that no client can reach, in a stack that has never been live.
+// Such a stack is not rolled back, so the task that has failed one revision still runs in the next.
+func (v *View) FindNeverReached() *Trouble {
+	if v.hasFallback {
+		return nil
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(v.services)) {
+		if t := v.findUnreachableSince(v.services[name], time.Time{}); t != nil {
+			return t
+		}
+	}
+	return nil
+}
+
+// findUnreachableSince returns the trouble with a task, created since that time, which its clients cannot reach.
+func (v *View) findUnreachableSince(s *cluster.Service, since time.Time) *Trouble {
+	if !cluster.WaitsForPorts(s.Spec.Labels) {
 		return nil
 	}
 
 	published := cluster.PublishedTargets(&s.Spec)
-	for _, t := range v.tasksOf(c.Name) {
-		if !t.Startup.HasMissedPorts || !status.IsRunning(v.snap, t) || t.CreatedAt.Before(v.rollout.StartedAt) {
+	for _, t := range v.tasksOf(s.Spec.Name) {
+		if !t.Startup.HasMissedPorts || !status.IsRunning(v.snap, t) || t.CreatedAt.Before(since) {
 			continue
 		}
 
@@ -131,7 +155,7 @@ func (v *View) findUnreachableTask(c *cluster.ServiceChange) *Trouble {
 			finding = t.CheckFormerPorts()
 		}
 		if finding != nil {
-			return v.Fail(c.Name, finding.Message)
+			return v.Fail(s.Spec.Name, finding.Message)
 		}
 	}
 	return nil

@@ -63,6 +63,10 @@ func (v *View) findFailedService() *Trouble {
 			return failedBy(name, verdict.Reason)
 		}
 	}
+
+	if v.IsWritten() && len(v.listUnfinished()) == 0 {
+		return v.FindNeverReached()
+	}
 	return nil
 }
 

@@ -260,7 +260,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 func closeOutcome(snap *store.Snapshot, stack *cluster.Stack, r cluster.Revision, view *rollout.View) {
 	o := stack.Latest()
 	hasPassed := view.State() == cluster.RevisionRolling || view.State() == cluster.RevisionLive
-	o.WasLive = o.WasLive || hasPassed && len(r.Services) > 0 &&
+	o.WasLive = o.WasLive || hasPassed && len(r.Services) > 0 && view.FindNeverReached() == nil &&
 		!slices.ContainsFunc(slices.Collect(maps.Keys(r.Services)), func(name string) bool {
 			s, ok := snap.ServiceByName(name)
 			return !ok || !hasSpecOf(snap, r, &s.Spec) || !runsSpec(snap, s)
