@@ -36,8 +36,8 @@ func deriveSecrets(spec *swarm.ServiceSpec, values map[string][]byte) map[string
 	return secrets
 }
 
-// compareCredentials finds the secrets and stored passwords that change for a service with data. A database keeps the
-// password that it was created with.
+// compareCredentials finds the secrets and passwords that change for a service with data. A database keeps the password
+// that it was created with.
 func compareCredentials(before, after *Inventory) (found []Loss) {
 	stored := slices.Concat(before.stored, after.stored)
 	for _, old := range before.services {
@@ -67,7 +67,7 @@ func compareSecrets(old, s *service) (found []Loss) {
 	return found
 }
 
-// comparePasswords finds the environment variables that change from or to a stored password.
+// comparePasswords finds the environment variables with a password that changes.
 func comparePasswords(old, s *service, stored []cluster.Variable) (found []Loss) {
 	had, has := old.environment(), s.environment()
 	for _, name := range sortedKeys(had) {
@@ -82,11 +82,14 @@ func comparePasswords(old, s *service, stored []cluster.Variable) (found []Loss)
 			}
 			return passwordName.MatchString(v.Name) && (had[name] == v.Value || has[name] == v.Value)
 		}
-		if slices.ContainsFunc(stored, isPassword) {
+		isStored := slices.ContainsFunc(stored, isPassword)
+		if isStored || passwordName.MatchString(name) {
 			found = append(found, Loss{
 				Kind:   shoalapi.AllowSecrets,
 				Text:   fmt.Sprintf("%s gets another value for %s, but its data may need the old one", s.name, name),
 				Advice: "keep the deployed value, or first change the password in the program itself",
+				// Pipelines rotate their own passwords through protected stacks, and rely on the exit code.
+				OnlyWarns: !isStored,
 			})
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-func TestAChangedStoredPasswordIsALoss(t *testing.T) {
+func TestAChangedPasswordIsALoss(t *testing.T) {
 	// stack gives the service one environment variable, and the stack one stored variable.
 	stack := func(service, env, stored string) Stack {
 		s := stackOf(service)
@@ -32,7 +32,8 @@ func TestAChangedStoredPasswordIsALoss(t *testing.T) {
 		{"no password", db, "BYPASS=a", "BYPASS=b", "X=a", "X=b", ""},
 		{"a path", db, "PASSWORD_FILE=a", "PASSWORD_FILE=b", "X=a", "X=b", ""},
 		{"a client's URL", db, "URL=u:1234@db", "URL=u:5678@db", "PASSWORD=1234", "PASSWORD=5678", ""},
-		{"not stored", db, "PASSWORD=a1", "PASSWORD=b1", "X=1", "X=1", ""},
+		{"not stored", db, "PASSWORD=a1", "PASSWORD=b1", "X=1", "X=1", "secrets?"},
+		{"from .env", db, "MYSQL_ROOT_PASSWORD=a", "MYSQL_ROOT_PASSWORD=b", "", "", "secrets?"},
 	} {
 		if got := summarize(stack(c.service, c.had, c.wasStored), stack(c.service, c.has, c.isStored)); got != c.want {
 			t.Errorf("%s: got the losses %q, want %q", c.name, got, c.want)

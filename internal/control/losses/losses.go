@@ -32,7 +32,7 @@ type Stack struct {
 	Inputs *cluster.Inputs
 	// Secrets holds the values of its services' secrets by ID. A secret that is absent is not compared.
 	Secrets map[string][]byte
-	// Stored holds its stored variables. Without them, passwords in the environment are not compared.
+	// Stored holds its stored variables. A changed password that is not among them only gets a warning.
 	Stored []cluster.Variable
 	// Checkpointed names the volumes that have checkpoints, in order. Only those before a change matter.
 	Checkpointed []string
@@ -78,6 +78,8 @@ type Loss struct {
 	Text, Advice string
 	// IsSevere means that it is refused even if no stack is protected.
 	IsSevere bool
+	// OnlyWarns means that it is never refused, not even by a protected stack.
+	OnlyWarns bool
 	// HarmsProtected means that another stack suffers it, and that one is protected.
 	HarmsProtected bool
 	// IsUnmounted means that a path gets no data at all.

@@ -78,6 +78,9 @@ func summarize(before, after Stack) string {
 		if loss.IsSevere {
 			loss.Kind += "!"
 		}
+		if (Rules{IsProtected: true}).Judge(loss).Verdict == shoalapi.LossWarns {
+			loss.Kind += "?"
+		}
 		if loss.HarmsProtected {
 			loss.Kind += "*"
 		}

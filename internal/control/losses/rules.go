@@ -43,7 +43,7 @@ func (r Rules) Judge(l Loss) shoalapi.Loss {
 		Verdict: shoalapi.LossWarns,
 	}
 	switch {
-	case allows(l.Kind), allows(widerKinds[l.Kind]):
+	case l.OnlyWarns, allows(l.Kind), allows(widerKinds[l.Kind]):
 	case r.IsProtected, l.HarmsProtected, l.IsSevere && r.RefusesSevere:
 		judged.Verdict = shoalapi.LossRefused
 	case r.Asks:
