@@ -91,7 +91,7 @@ func (d *Deployment) submitForComparison(ctx context.Context) error {
 func listChangedKeys(fields []shoalapi.DryRunField) (keys []string) {
 	for _, field := range fields {
 		startsAgain := field.Path == "deploy.replicas" && field.From == "0"
-		retriesFailure := field.Path == "ForceUpdate"
+		retriesFailure := field.Path == "force_update"
 		addsNameLabel := strings.Contains(field.Path, cluster.LabelContainerName) && field.From == ""
 		if startsAgain || retriesFailure || addsNameLabel {
 			continue
