@@ -114,8 +114,7 @@ func findRollback(snap *store.Snapshot, stack string, number int) (*cluster.Conf
 
 	switch {
 	case len(numbers) == 0:
-		return nil, refusal("stack %s has no revision: revisions are made by `shoal deploy` and `shoal stack deploy`",
-			stack)
+		return nil, refusal("stack %s has no revision: revisions are made by `shoal deploy`", stack)
 	case number != 0:
 		return nil, refusal("stack %s has no revision %d: there are %v", stack, number, numbers)
 	case len(numbers) == 1:

@@ -217,7 +217,7 @@ the token can act with your roles.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			relay, _ := cmd.Context().Value(relayKey{}).(*Relay)
 			if relay == nil {
-				return fmt.Errorf("context %s has no bearer: run 'shoal context login URL', or 'shoal token create'",
+				return fmt.Errorf("context %s has no token: run 'shoal context login URL', or 'shoal token create'",
 					dockerCLI.CurrentContext())
 			}
 

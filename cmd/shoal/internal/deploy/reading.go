@@ -138,9 +138,9 @@ func (d *Deployment) recordReading(context.Context) error {
 	switch {
 	case !d.opts.AcceptsReading:
 	case !d.behavior.IsComposeMode:
-		return fmt.Errorf("the corrections of %s are for the reading compose: add --reading compose", accepted)
+		return fmt.Errorf("the behavior changes of %s need the mode compose: add --reading compose", accepted)
 	case !d.state.TakesSubmissions, d.opts.AcceptsBehavior && !d.state.SupportsSafeDeploys:
-		return fmt.Errorf("the corrections of %s need a swarm of that version: "+
+		return fmt.Errorf("the behavior changes of %s need a swarm of that version: "+
 			"run 'shoal upgrade', then 'shoal swarm finish-upgrade'", accepted)
 	}
 

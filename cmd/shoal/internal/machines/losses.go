@@ -32,7 +32,7 @@ func watchForLosses(ctx context.Context, api client.APIClient) (warn func(io.Wri
 func describeLosses(before, after map[string]swarm.ServiceStatus) (losses []string) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
 		if s := after[name]; s.RunningTasks < min(before[name].RunningTasks, s.DesiredTasks) {
-			losses = append(losses, fmt.Sprintf("%s is left with %d of %d tasks; see: shoal service ps %[1]s",
+			losses = append(losses, fmt.Sprintf("%s is left with %d of %d tasks; see: shoal service explain %[1]s",
 				name, s.RunningTasks, s.DesiredTasks))
 		}
 	}
