@@ -138,8 +138,6 @@ type Task struct {
 	// Released is set once no node routes new connections to the task, so that it may be stopped; see
 	// [Task.Draining]. It is cleared only if the task is taken back.
 	Released bool `json:",omitempty"`
-	// Moving marks a task that is being replaced by one on a node with fewer of the service's tasks.
-	Moving bool `json:",omitempty"`
 	// Global marks a task of a global service or job. Its slot is its node, which is set at creation.
 	Global bool `json:",omitempty"`
 	// Startup is state, and a hint of [Level7]. The small fields stand together, which saves padding in every task.
@@ -169,6 +167,8 @@ type Task struct {
 	PreviewHosts string `json:",omitempty"`
 	// Side is set for a task that is no replica of its service.
 	Side *Side `json:",omitempty"`
+	// Moving marks a task that is being replaced by one on a node with fewer of the service's tasks.
+	Moving bool `json:",omitempty"`
 	// Canary marks an extra task with a template on trial, in a slot of its own. It needs [Level4].
 	Canary bool `json:",omitempty"`
 	// KeepsData makes the node keep its anonymous volumes for the slot's next task; see [WithSlotVolumes]. IsPatient keeps
