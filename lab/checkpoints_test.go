@@ -49,19 +49,25 @@ func TestUndoBadRelease(t *testing.T) {
 	pl.checkUnconfirmedRollbacks()
 	pl.waitPage(edgeSite, "500")
 
-	var firstFailure, lastFailure time.Time
+	// The edge may hold every request until the stack is back, so the downtime shows only as a gap between answers.
+	var longestGap time.Duration
+	lastAnswer, gapBegan := time.Now(), time.Now()
 	stopTiming := pl.keepVisiting(edgeSite+"/health", func(page string) {
 		if !strings.HasPrefix(page, "200") {
-			firstFailure, lastFailure = cmp.Or(firstFailure, time.Now()), time.Now()
+			return
 		}
+		if gap := time.Since(lastAnswer); gap > longestGap {
+			longestGap, gapBegan = gap, lastAnswer
+		}
+		lastAnswer = time.Now()
 	})
 	defer stopTiming()
 
 	expect("the rollback", pl.runStackCommand("rollback", "--with-data", "--yes", "cafe"), "kept in cafe_data@1")
 	pl.waitPage(edgeSite, "a release with a checkpoint")
 	stopTiming()
-	t.Logf("the stack was stopped for %s", lastFailure.Sub(firstFailure))
-	pl.logRestart(firstFailure)
+	t.Logf("the stack was stopped for %s", longestGap)
+	pl.logRestart(gapBegan)
 
 	if got := pl.query("cafe", "select count(text) from entries"); got != rows {
 		t.Errorf("the guestbook has %s entries, want %s", got, rows)
