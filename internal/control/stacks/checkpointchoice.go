@@ -26,24 +26,15 @@ type checkpointList []*stackCheckpoint
 
 func listCheckpoints(snap *store.Snapshot, name string) (list checkpointList) {
 	stack, _ := store.Get[*cluster.Stack](snap, name)
-	for v := range store.List[*cluster.Volume](snap) {
-		for _, c := range v.Checkpoints {
-			if c.Stack != name || !c.IsTaken || c.Node != v.Home || !v.CheckpointReport(c.ID).IsComplete() {
-				continue
-			}
-			if _, hasRevision := store.Get[*cluster.Config](snap, c.RevisionID); !hasRevision {
-				continue
-			}
-
-			i := slices.IndexFunc(list, func(known *stackCheckpoint) bool { return known.ID == c.ID })
-			if i < 0 {
-				i, list = len(list), append(list, &stackCheckpoint{Checkpoint: c, deploy: findOutcome(stack, c.Before)})
-			}
-
-			// Its volumes may have different labels.
-			list[i].volumes = append(list[i].volumes, v)
-			list[i].IsDefault, list[i].Keep = list[i].IsDefault && c.IsDefault, max(list[i].Keep, c.Keep)
+	for v, c := range snap.RestorableCheckpoints(name) {
+		i := slices.IndexFunc(list, func(known *stackCheckpoint) bool { return known.ID == c.ID })
+		if i < 0 {
+			i, list = len(list), append(list, &stackCheckpoint{Checkpoint: c, deploy: findOutcome(stack, c.Before)})
 		}
+
+		// Its volumes may have different labels.
+		list[i].volumes = append(list[i].volumes, v)
+		list[i].IsDefault, list[i].Keep = list[i].IsDefault && c.IsDefault, max(list[i].Keep, c.Keep)
 	}
 
 	for _, c := range list {

@@ -28,6 +28,7 @@ type Evidence interface {
 	NodePlatforms() []swarm.Platform
 	DescribeMissingAddress(*cluster.Service) string
 	StackOf(*cluster.Service) *cluster.Stack
+	RestorableCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.Checkpoint]
 	Edge() *cluster.Edge
 	Certificate(host string) (*cluster.Certificate, bool)
 }
@@ -166,9 +167,20 @@ func (d *diagnosis) checkRecentRevision() {
 	update := cmp.Or(d.service.UpdateStatus, &swarm.UpdateStatus{})
 	wasUpdatedSince := update.StartedAt != nil && update.StartedAt.After(o.LiveAt) // by hand, and as likely the cause
 	if !wasUpdatedSince && slices.ContainsFunc(d.findings, isCrash) {
-		d.add(cluster.FindingNewCrash, fmt.Sprintf(
-			"it crashes since revision %d changed it; to go back, run: shoal stack rollback %s", o.Number, stack.ID))
+		d.add(cluster.FindingNewCrash,
+			fmt.Sprintf("it crashes since revision %d changed it; %s", o.Number, d.describeWayBack(stack.ID, o.Number)))
 	}
+}
+
+// describeWayBack returns the command that takes a stack's latest revision back.
+func (d *diagnosis) describeWayBack(stack string, revision int) string {
+	advice := "to go back, run: shoal stack rollback " + stack
+	for _, c := range d.snap.RestorableCheckpoints(stack) {
+		if c.Before == revision {
+			return fmt.Sprintf("%s (if it has migrated the data, add --with-data --before %d)", advice, revision)
+		}
+	}
+	return advice
 }
 
 // checkKilledTasks adds that a task had to be killed when it was last replaced, unless the service has changed in the

@@ -246,6 +246,17 @@ func TestCrashesSoonAfterADeployNameItsRevision(t *testing.T) {
 		t.Errorf("got the alert's cause %q, want the advice at its end", got)
 	}
 
+	revision := &cluster.Config{}
+	revision.ID = "sixth"
+	data := &cluster.Volume{
+		Home:        "home",
+		Checkpoints: []cluster.Checkpoint{{ID: "c", Stack: "shop", Node: "home", RevisionID: "sixth", Before: 7, IsTaken: true}},
+		Reports:     map[string]cluster.VolumeReport{"home": {Checkpoints: []cluster.CheckpointReport{{ID: "c", At: s.Now}}}},
+	}
+	data.ID = "data"
+	s.Put(revision, data)
+	s.expect("exit: ", "new-crash: "+advice+" (if it has migrated the data, add --with-data --before 7)")
+
 	s.Now = s.Now.Add(2 * time.Hour)
 	s.expect("exit: ")
 }
