@@ -15,7 +15,9 @@ import (
 const keysProject = `name: keys
 x-base: &base
   init: true
-  deploy: {update_config: {monitor: 1ms}}
+  deploy:
+    update_config: {monitor: 1ms}
+    labels: {shoal.ready.port: "false"} # web listens in the registry's image, and not in its build
 services:
   web:
     <<: *base
