@@ -85,10 +85,10 @@ func (c *releaseChaos) drawMoment() time.Duration {
 func (c *releaseChaos) waitWhole(releases ...int) {
 	c.t.Helper()
 	c.waitFor(3*time.Minute, fmt.Sprint("one of the releases ", releases, " runs"), func(ctx context.Context) error {
-		history, err := c.Shoal(ctx, 1, "stack", "history", "shop")
-		isListed := func(state string) bool { return slices.Contains(strings.Fields(history), state) }
-		if err != nil || slices.ContainsFunc([]string{"migrating", "trial", "rolling"}, isListed) {
-			return fmt.Errorf("the history is %s, %v", history, err)
+		for _, r := range c.inspectShop(1).Revisions {
+			if !r.State.HasEnded() {
+				return fmt.Errorf("revision %d is %q", r.Number, r.State)
+			}
 		}
 
 		var running []string
