@@ -50,7 +50,7 @@ func TestFollowGitKeepsLogs(t *testing.T) {
 		fl.waitPrints(n, "stack following shop", "failed "+broken+" Break it")
 		out := fl.shoal(n, "stack", "history", "--log", broken, "shop") +
 			fl.shoal(n, "stack", "following", "--format", "json", "shop")
-		if !strings.Contains(out, "cause 42 ***") || strings.Contains(out, "marked-value") {
+		if !strings.Contains(out, "cause 42 ${PASSWORD}") || strings.Contains(out, "marked-value") {
 			t.Errorf("on node%d: got %.2000s, want the cause without the variable's value", n, out)
 		}
 	}
