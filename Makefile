@@ -155,7 +155,7 @@ FULL_SIZE += SHOAL_EVERY_PAIR=1 SHOAL_FAILOVERS=20 SHOAL_CHECKPOINT_FILES='5000 
 FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 
-test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/rest-server ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; RUN=TestChurn picks one
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)'
 
@@ -400,8 +400,8 @@ bin/compose5:
 bin/moto:
 	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge moto flask flask-cors
 
-bin/rest-server:
-	CGO_ENABLED=0 GOBIN='$(CURDIR)/bin' go install -trimpath github.com/restic/rest-server/cmd/rest-server@v0.14.0
+bin/restic-rest-server:
+	@DEBIAN_SUITE=trixie sh dist/programs.sh packages $(notdir $(HOST)) $@ restic-rest-server
 
 bin/nfpm:
 	CGO_ENABLED=0 GOBIN='$(CURDIR)/bin' go install -trimpath -ldflags '-s -w' $(NFPM)

@@ -44,9 +44,9 @@ func TestRESTServerWithPrivateRepositories(t *testing.T) {
 
 // startRESTServer serves the laptop's folder "place" to the user anna, whose password is "secret".
 func (d diaryLab) startRESTServer(addr string) {
-	program := filepath.Join(d.Root, "bin", "rest-server")
+	program := filepath.Join(d.Root, "bin/restic-rest-server/usr/bin/restic-rest-server")
 	if _, err := os.Stat(program); err != nil {
-		need.Missing(d.t, "run make bin/rest-server: %v", err)
+		need.Missing(d.t, "run make bin/restic-rest-server: %v", err)
 	}
 
 	d.writeFile("htpasswd", []byte("anna:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n"))
