@@ -51,8 +51,11 @@ func TestConsoleStories(t *testing.T) {
 	b := browser.Start(t)
 	prepareStories(tl)
 
+	turn := 0 // counts only those who run, so that each can be selected alone
 	for i, user := range storyUsers() {
 		t.Run(user.String(), func(t *testing.T) {
+			defer func() { turn++ }()
+
 			user.Zone = zoneAtNight()
 			tab := b.Open(t, startPersonalConsole(tl.forSubtest(t)), user)
 			for _, c := range []struct {
@@ -70,7 +73,7 @@ func TestConsoleStories(t *testing.T) {
 				{"two swarms", story.switchSwarm},
 			} {
 				if !t.Run(c.title, func(t *testing.T) {
-					c.tell(story{Page: tab.For(t), tl: tl.forSubtest(t), turn: i, name: fmt.Sprint("person", i)})
+					c.tell(story{Page: tab.For(t), tl: tl.forSubtest(t), turn: turn, name: fmt.Sprint("person", i)})
 				}) {
 					return // each story starts where the last one ended
 				}
