@@ -257,6 +257,13 @@ func TestCrashesSoonAfterADeployNameItsRevision(t *testing.T) {
 	s.Put(revision, data)
 	s.expect("exit: ", "new-crash: "+advice+" (if it has migrated the data, add --with-data --before 7)")
 
+	next := *s.Store.Snapshot().StackOf(s.web())
+	next.Outcomes = []cluster.Outcome{{Number: 8, LiveAt: s.Now, Changed: []string{"web"}}}
+	s.Put(&next)
+	if got := status.DescribeCause(s.Store.Snapshot(), s.web(), s.Now); !strings.HasSuffix(got, "rollback shop") {
+		t.Errorf("got the cause %q, want a plain rollback, because revision 8 has taken no checkpoint", got)
+	}
+
 	s.Now = s.Now.Add(2 * time.Hour)
 	s.expect("exit: ")
 }
