@@ -1,4 +1,5 @@
-// Release serves gRPC on port 81 and a page with a script on port 80. Its argument is its version, or names a fault.
+// Command release serves gRPC on port 81 and a page with a script on port 80.
+// Its argument is its version, or names a fault.
 package main
 
 import (
