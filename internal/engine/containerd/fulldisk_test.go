@@ -20,7 +20,10 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/liblog"
 )
 
-const dirsPerContainer = 2 // its own and its snapshot's
+const (
+	dirsPerContainer     = 2 // its own and its snapshot's
+	maxCreatesOnFullDisk = 100
+)
 
 // fullDiskReport holds the outcome of each operation on a full disk.
 type fullDiskReport struct {
@@ -81,8 +84,13 @@ func runFullDiskDaemon() {
 		"-c", "dd if=/dev/zero of=/fill bs=64k; dd if=/dev/zero of=/rest bs=1; exit 7"))
 	var r fullDiskReport
 	r.Fill = run(filler)
-	r.Before = held()
-	_, err := create("refused", "true")
+
+	// A new container needs only pages of the databases, which may have a few to spare even on a full disk.
+	var err error
+	for i := 0; err == nil && i < maxCreatesOnFullDisk; i++ {
+		r.Before = held()
+		_, err = create(fmt.Sprint("extra-", i), "true")
+	}
 	r.Create = text(err)
 	r.Start = run(waiting)
 	_, err = e.Load(ctx, dockerArchive("busybox:more", must(busybox(strings.Repeat("more", 1<<20)))))
