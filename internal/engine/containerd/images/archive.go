@@ -64,7 +64,9 @@ func (s *Service) Load(ctx context.Context, r io.Reader) ([]string, error) {
 
 		return children, err
 	}
-	if err := c8dimages.Walk(ctx, c8dimages.SetChildrenLabels(store, listChildren), index); err != nil {
+
+	listChecked := checkChildren(c8dimages.HandlerFunc(listChildren))
+	if err := c8dimages.Walk(ctx, c8dimages.SetChildrenLabels(store, listChecked), index); err != nil {
 		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "invalid archive: %s", err)
 	}
 

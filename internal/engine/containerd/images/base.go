@@ -51,13 +51,13 @@ func (s *Service) FetchBase(
 			Manifests []ocispec.Descriptor `json:"manifests"`
 			Config    ocispec.Descriptor   `json:"config"`
 		}
-		if err := fetchValidJSON(ctx, fetcher, target, &m); err != nil {
+		if err := fetchJSON(ctx, fetcher, target, &m); err != nil {
 			return "", nil, pullError(name, &want, err)
 		}
 
 		if len(m.Manifests) == 0 && c8dimages.IsManifestType(target.MediaType) {
 			var config json.RawMessage
-			if err := fetchValidJSON(ctx, fetcher, m.Config, &config); err != nil {
+			if err := fetchJSON(ctx, fetcher, m.Config, &config); err != nil {
 				return "", nil, pullError(name, &want, err)
 			}
 			if err := s.storeBase(ctx, fetcher, name.String(), target); err != nil {
@@ -84,18 +84,8 @@ func (s *Service) storeBase(ctx context.Context, f remotes.Fetcher, ref string, 
 		return err
 	}
 
-	steps := c8dimages.Handlers(remotes.FetchHandler(store, f), label, c8dimages.ChildrenHandler(store))
+	steps := c8dimages.Handlers(remotes.FetchHandler(store, f), label, checkChildren(c8dimages.ChildrenHandler(store)))
 	return c8dimages.Dispatch(s.withNamespace(ctx), steps, semaphore.NewWeighted(maxBaseFetches), manifest)
-}
-
-// fetchValidJSON is like [fetchJSON], for a descriptor that a registry has made up.
-func fetchValidJSON(ctx context.Context, f remotes.Fetcher, d ocispec.Descriptor, v any) error {
-	if err := d.Digest.Validate(); err != nil {
-		return fmt.Errorf("the registry sent the digest %q: %w", d.Digest, err)
-	}
-
-	d.URLs = nil // they could name any server
-	return fetchJSON(ctx, f, d, v)
 }
 
 // bestManifest returns the entry of an index that fits a platform best. One without a platform comes last.

@@ -21,6 +21,19 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
+// A deploy asks several questions about each image, and Docker Hub counts each download of a manifest as a pull. So
+// the latest manifests and configs stay in memory, within these limits.
+const (
+	maxCachedBlobs    = 64
+	maxCachedBlobSize = 32 << 10
+)
+
+// remoteBlob names a cached blob. It includes the repository, since the registry grants access to each separately.
+type remoteBlob struct {
+	repository string
+	digest     digest.Digest
+}
+
 // Distribution implements engine.Registries.
 func (s *Service) Distribution(
 	ctx context.Context,
@@ -119,7 +132,18 @@ func (s *Service) openRemote(
 			return nil
 		}
 
-		return fetchJSON(ctx, fetcher, d, v)
+		key := remoteBlob{repository: name.Name(), digest: d.Digest}
+		text, isCached := s.lookups.Get(key)
+		if !isCached {
+			if err := fetchJSON(ctx, fetcher, d, &text); err != nil {
+				return err
+			}
+			if len(text) <= maxCachedBlobSize {
+				s.lookups.Add(key, text)
+			}
+		}
+
+		return json.Unmarshal(text, v)
 	}, nil
 }
 
@@ -176,8 +200,14 @@ func (s *Service) Resolve(ctx context.Context, ref string, auth *registry.AuthCo
 	return target.Digest, nil
 }
 
-// fetchJSON downloads a small blob, verifies its digest and decodes it into v.
+// fetchJSON downloads a small blob, verifies its digest and decodes it into v. It does not trust d, which a registry
+// has written.
 func fetchJSON(ctx context.Context, f remotes.Fetcher, d ocispec.Descriptor, v any) error {
+	if err := checkDigest(d); err != nil {
+		return err
+	}
+
+	d.URLs = nil // they could name any server
 	r, err := f.Fetch(ctx, d)
 	if err != nil {
 		return err

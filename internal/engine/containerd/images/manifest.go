@@ -96,6 +96,28 @@ const (
 	maxIndexDepth = 3
 )
 
+// checkDigest refuses a descriptor whose digest is invalid, since the methods of such a digest panic.
+func checkDigest(d ocispec.Descriptor) error {
+	if err := d.Digest.Validate(); err != nil {
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "the image contains the digest %q: %s", d.Digest, err)
+	}
+	return nil
+}
+
+// checkChildren wraps h to refuse a manifest or index that contains an invalid digest.
+func checkChildren(h c8dimages.Handler) c8dimages.HandlerFunc {
+	return func(ctx context.Context, d ocispec.Descriptor) ([]ocispec.Descriptor, error) {
+		children, err := h.Handle(ctx, d)
+		for _, child := range children {
+			if err := checkDigest(child); err != nil {
+				return nil, err
+			}
+		}
+
+		return children, err
+	}
+}
+
 // readJSON decodes a small blob from the content store into v.
 func (s *Service) readJSON(ctx context.Context, d ocispec.Descriptor, v any) error {
 	if d.Size > maxManifestSize {

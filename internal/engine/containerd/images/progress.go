@@ -40,8 +40,14 @@ type layerDownload struct {
 	done     bool
 }
 
+// layerID returns a layer's name in progress messages. Unlike the methods of d, it does not panic if d is invalid.
+func layerID(d digest.Digest) string {
+	_, hex, _ := strings.Cut(string(d), ":")
+	return hex[:min(len(hex), 12)]
+}
+
 func (p *pullProgress) reportLayer(d digest.Digest, status string, progress *jsonstream.Progress) {
-	p.report(jsonstream.Message{ID: d.Encoded()[:12], Status: status, Progress: progress})
+	p.report(jsonstream.Message{ID: layerID(d), Status: status, Progress: progress})
 }
 
 // trackLayers wraps h to register the layers of each fetched manifest. It also enforces maxManifestSize.
@@ -195,7 +201,7 @@ func (p *pushProgress) reportChanges(ctx context.Context) {
 	defer p.mu.Unlock()
 
 	for _, d := range p.order {
-		m := jsonstream.Message{ID: d.Digest.Encoded()[:12], Status: "Waiting"}
+		m := jsonstream.Message{ID: layerID(d.Digest), Status: "Waiting"}
 		s, err := p.tracker.GetStatus(remotes.MakeRefKey(ctx, d))
 		switch {
 		case err != nil || s.Total > 0 && s.Offset == 0 && !s.Committed:

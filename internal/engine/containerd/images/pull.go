@@ -220,7 +220,7 @@ func (s *Service) fetchOnce(
 	go func() { defer close(watchDone); p.watch(watchCtx) }()
 	defer func() { stop(); <-watchDone }()
 
-	wrap := func(h c8dimages.Handler) c8dimages.Handler { return p.trackLayers(from.wrap(h)) }
+	wrap := func(h c8dimages.Handler) c8dimages.Handler { return p.trackLayers(checkChildren(from.wrap(h))) }
 	_, err := s.client.Pull(ctx, name.String(),
 		client.WithResolver(pinnedResolver{from.registry, name.String(), from.target}),
 		client.WithPlatformMatcher(match),

@@ -10,6 +10,7 @@ package images
 
 import (
 	"context"
+	"encoding/json"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 	c8dimages "github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/engine"
@@ -63,6 +65,8 @@ type Service struct {
 
 	peers atomic.Pointer[engine.Peers]
 
+	lookups *lru.Cache[remoteBlob, json.RawMessage]
+
 	cache   variantCache
 	pulls   keyedLock  // by image name
 	pruneMu sync.Mutex // held during a prune
@@ -80,6 +84,11 @@ func New(cfg Config) (*Service, error) {
 		return nil, err
 	}
 
+	lookups, err := lru.New[remoteBlob, json.RawMessage](maxCachedBlobs)
+	if err != nil {
+		return nil, err
+	}
+
 	return &Service{
 		client:     cfg.Client,
 		transact:   cfg.Transact,
@@ -89,6 +98,7 @@ func New(cfg Config) (*Service, error) {
 		ledger:     cfg.Ledger,
 		registries: regs,
 		log:        cfg.Log,
+		lookups:    lookups,
 		acquired:   map[digest.Digest]int{},
 	}, nil
 }
