@@ -1,11 +1,13 @@
 # Sourced by checks.sh, and by lab/package_test.go.
 
 # check NAME WANT COMMAND...: the command must print a line containing WANT within a minute, or $patience seconds.
+# The last try begins after that time, because in an emulator the first one may take all of it.
 check() {
 	name=$1 want=$2
 	shift 2
-	end=$(($(date +%s) + ${patience:-60}))
-	while [ "$(date +%s)" -lt $end ]; do
+	end=$(($(date +%s) + ${patience:-60})) tried_at=0
+	while [ "$tried_at" -lt $end ]; do
+		tried_at=$(date +%s)
 		got=$("$@" 2>&1)
 		case "$got" in *"$want"*) echo "ok: $name: $want"; return ;; esac
 		sleep 1
