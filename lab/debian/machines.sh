@@ -37,7 +37,7 @@ done
 
 # The example application
 cp -r examples/guestbook "$HOME" && cd "$HOME/guestbook" || exit 1
-show shoal deploy --timeout 10m
+show shoal deploy --timeout 30m # without KVM, unpacking the images alone takes minutes
 cd "$OLDPWD" || exit 1
 
 entries() { curl -fsS -m 10 "http://203.0.113.$1:8080/"; }
