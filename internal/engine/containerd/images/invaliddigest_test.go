@@ -123,3 +123,16 @@ func TestInvalidDigestsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+// A pull also reports the layers that containerd filters out, which checkChildren never sees.
+func TestLayerIDTakesAnyDigest(t *testing.T) {
+	for d, want := range map[digest.Digest]string{
+		digest.FromString(""): "e3b0c44298fc",
+		"sha256:00":           "00",
+		"nonsense":            "",
+	} {
+		if got := layerID(d); got != want {
+			t.Errorf("layerID(%q) = %q, want %q", d, got, want)
+		}
+	}
+}
