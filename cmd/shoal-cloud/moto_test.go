@@ -42,7 +42,8 @@ func startMoto(t *testing.T) string {
 	address := free.Addr().(*net.TCPAddr)
 	cmd := exec.CommandContext(t.Context(), python, "-c", motoScript,
 		"--host", address.IP.String(), "--port", fmt.Sprint(address.Port))
-	cmd.Env = []string{"AWS_EC2_METADATA_DISABLED=true"}
+	// moto deletes a stack's resources in the order of a set, and the SDK retries only some of the resulting errors.
+	cmd.Env = []string{"AWS_EC2_METADATA_DISABLED=true", "PYTHONHASHSEED=0"}
 	cmd.Stderr = t.Output()
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -107,6 +108,12 @@ func TestMoto(t *testing.T) {
 	inv := wantSize(1, 0)
 	old := inv.Servers[0]
 	t.Logf("%+v", inv)
+
+	// A successor is recognized by its later launch time, which has whole seconds. Unlike EC2, moto can launch both
+	// machines within the same one.
+	check("launch time", cloud.Await(ctx, 100*time.Millisecond, time.Minute, "the next second", func() (bool, error) {
+		return time.Since(old.Created) > time.Second, nil
+	}))
 
 	old.Created = time.Time{} // so that nothing waits for keys, which moto never prints
 	_, err = p.FetchHostKeys(ctx, old)
