@@ -15,13 +15,7 @@ step() { echo "== $(date +%T) $*"; }
 # pack_release DIRECTORY PROGRAMS VERSION
 pack_release() { must bin/pack -fast -formats tar.zst -bin "$2" -version "$3" -out "$1" "linux/$ARCH"; }
 
-# install_shoal repeats shoal up as its message advises, since its trials run out of time in a busy emulator.
-install_shoal() {
-	for attempt in 1 2 3 4 5; do
-		echo "Attempt $attempt"
-		shoal up --from "$work/current" $up_options "$user@203.0.113.1" <"$work/password" && return
-	done
-}
+install_shoal() { shoal up --from "$work/current" $up_options "$user@203.0.113.1" <"$work/password"; }
 
 power_on() {
 	boot "$DISK" "$ROW" '' -smp 1 -m 2G $(card 1) -drive "file=$work/disk.img,if=virtio,format=raw,cache=unsafe" &
@@ -59,7 +53,7 @@ done
 
 step "Installing"
 pack_release "$work/current" bin "$current"
-show install_shoal
+show patiently install_shoal
 show shoal doctor
 check "doctor has tried a build" "built an image with a RUN step" echo "$shown"
 

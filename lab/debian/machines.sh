@@ -27,7 +27,7 @@ must on 2 "curl -fsSL -o /etc/apt/sources.list.d/shoal.sources $site/apt/$channe
 must on 2 DEBIAN_FRONTEND=noninteractive apt-get -qy install shoal
 check "apt installs from the site" active on 2 systemctl is-active shoal
 
-show shoal up root@203.0.113.1 root@203.0.113.2
+show patiently shoal up root@203.0.113.1 root@203.0.113.2
 check "up says that it encrypts" "traffic between nodes is encrypted" echo "$shown"
 check "the swarm" "node1 Ready node2 Ready" sh -c 'shoal node ls --format "{{.Hostname}} {{.Status}}" | xargs'
 for n in 1 2; do
@@ -62,7 +62,7 @@ make_newer "$work/newer"
 must publish "$work/newer" "$newer"
 tasks() { shoal stack ps -q --filter desired-state=running cafe | sort | xargs; }
 before=$(tasks)
-show shoal upgrade --to "$newer" --timeout 5m
+show patiently shoal upgrade --to "$newer" --timeout 5m
 check "both nodes run the new version" "$newer $newer" sh -c 'shoal node ls --format "{{.EngineVersion}}" | xargs'
 check "node2 as a package" "Version: 9" on 2 dpkg -s shoal
 check "with the same tasks" "$before" tasks

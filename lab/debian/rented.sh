@@ -18,6 +18,17 @@ show() {
 	[ $status = 0 ] || { echo "FAILED: exit code $status"; journalctl -u shoal --no-pager -n 20; exit 1; }
 }
 
+# patiently COMMAND... repeats an installation whose self-test has run out of time, as its message advises. That
+# happens in a busy emulator. Any other failure is final.
+patiently() {
+	for _ in 1 2 3 4 5; do
+		printed=$("$@" 2>&1) && { echo "$printed"; return; }
+		echo "$printed"
+		case $(echo "$printed" | tr -s '\n ' ' ') in *"ran out of time"*) ;; *) break ;; esac
+	done
+	return 1
+}
+
 journalctl() { for n in 1 2; do on $n journalctl "$@" | tail -n 10; done; }
 
 # publish PROGRAMS VERSION adds a release to the site.

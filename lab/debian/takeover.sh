@@ -65,7 +65,7 @@ check_shop one on 1 docker
 for n in 1 2; do check "Docker holds its ports on node$n" "[:8080 :8081] [port 8080 port 8081]" held_by_docker $n; done
 
 # Beside it
-show shoal up root@203.0.113.1 root@203.0.113.2
+show patiently shoal up root@203.0.113.1 root@203.0.113.2
 must on 1 'docker pull busybox && docker save busybox | shoal load' # the takeover brings the mirror
 must shoal service create -d --name own -p 9090:80 --constraint node.hostname==node1 --no-resolve-image busybox \
 	sh -c 'trap exit TERM; echo own >index.html; httpd; sleep 9999 & wait'
