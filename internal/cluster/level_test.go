@@ -23,6 +23,7 @@ var releasedLevels = map[int]string{
 	Level4: "1a2aa34322f6d508604256bb987b22121ad1436a8ec22a677a75f9abf19c5b17",
 	Level5: "d59bea29974f0a6add84b0143ded047d0013c63ac01b5009c59f15b32cdbfe9c",
 	Level6: "d34b22411d297cb905e27e54c68306e5d812188d0ad028419d13e492e0001630",
+	Level7: "3a1a706ecac5c8729b7c1e82797553271e1b3970f5910bd15afc97add49aa551",
 }
 
 func levelFile(level int) string { return fmt.Sprintf("testdata/levels/%d.txt", level) }
