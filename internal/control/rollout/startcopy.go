@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -152,7 +153,7 @@ func (v *View) findDataReturn(s *cluster.Service) (r dataReturn) {
 			r.unfinished = append(r.unfinished, t)
 		}
 		if w != nil {
-			written = append(written, w.Volumes...)
+			written = append(written, expandSources(t, w.Volumes)...)
 			hasCrashed, hasConnected = hasCrashed || w.HasExited, hasConnected || w.HasConnected
 		}
 	}
@@ -171,6 +172,18 @@ func (v *View) findDataReturn(s *cluster.Service) (r dataReturn) {
 		r.changed.Volumes = append(r.changed.Volumes, volumes[i])
 	}
 	return r
+}
+
+// expandSources returns the names of the volumes behind a task's mount sources, which a node reports as the spec has
+// them. A template that the task's slot does not determine stays as it is, and so matches no volume.
+func expandSources(t *cluster.Task, sources []string) []string {
+	names := slices.Clone(sources)
+	for i, source := range sources {
+		if name, ok := template.SlotName(t, source); ok {
+			names[i] = name
+		}
+	}
+	return names
 }
 
 // listTasksSinceOldImage returns the service's tasks that may have started since the last one with the earlier image,

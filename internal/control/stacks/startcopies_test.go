@@ -14,6 +14,9 @@ import (
 
 // unvisitedCrash is a release that has written a log and crashed, before anybody could reach it.
 type unvisitedCrash struct {
+	// logsSource is how the spec names the volume of the log, and logsName what that expands to.
+	logsSource, logsName string
+
 	oldListens bool
 	writes     cluster.Writes
 	// copyReport has the ID of the new task, unless a case changes that.
@@ -24,7 +27,7 @@ type unvisitedCrash struct {
 
 // release deploys two versions of a service with two volumes, and lets the node answer until the second has failed.
 func (c unvisitedCrash) release(r stackRig) {
-	volumes := []specOption{writingTo("s_logs", ""), writingTo("s_uploads", "")}
+	volumes := []specOption{writingTo(c.logsSource, ""), writingTo("s_uploads", "")}
 	r.submit(safePart("web", 1, volumes...))
 	r.answerForAll()
 	if c.oldListens {
@@ -67,17 +70,23 @@ func (c unvisitedCrash) release(r stackRig) {
 	}
 	r.pass()
 
-	r.answerFor("s_logs", c.restoreErr)
+	r.answerFor(c.logsName, c.restoreErr)
 	r.answerForAll()
 }
 
 func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 	type crash = unvisitedCrash
+	nameBySlot := func(c *crash) { // as for an image's VOLUME that the file does not name
+		c.logsSource, c.logsName = "s_web.{{.Task.Slot}}.logs", "s_web.1.logs"
+		c.writes.Volumes = []string{c.logsSource}
+	}
+
 	for name, c := range map[string]struct {
 		change   func(*crash)
 		goesBack bool
 	}{
 		"nobody has reached it":         {func(*crash) {}, true},
+		"its volume is named by slot":   {nameBySlot, true},
 		"it has asked its database":     {func(c *crash) { c.writes.HasConnected = true }, true},
 		"Shoal has stopped it":          {func(c *crash) { c.writes.HasExited = false }, true},
 		"it may have worked for others": {func(c *crash) { c.writes.HasExited, c.writes.HasConnected = false, true }, false},
@@ -90,13 +99,13 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 		"the restore fails":             {func(c *crash) { c.restoreErr = "no room" }, false},
 	} {
 		withStallingTasks(t, name, func(r stackRig) {
-			crash := crash{oldListens: true}
+			crash := crash{logsSource: "s_logs", logsName: "s_logs", oldListens: true}
 			crash.writes.Volumes = []string{"s_logs"}
 			crash.writes.IsFinal, crash.writes.IsUnvisited, crash.writes.HasExited = true, true, true
 			c.change(&crash)
 			crash.release(r)
 
-			logs, uploads := r.volumeNamed("s_logs"), r.volumeNamed("s_uploads")
+			logs, uploads := r.volumeNamed(crash.logsName), r.volumeNamed("s_uploads")
 			if !c.goesBack {
 				o := r.wantFailure("1=superseded 2=failed", "the cause")
 				if len(o.Stayed) != 1 || len(o.SetAside) > 0 || logs.Epoch != 1 || logs.Moving != nil {
@@ -107,7 +116,7 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 
 			r.want("s_web.1=1")
 			o := r.wantFailure("1=live 2=failed", "the cause")
-			if !slices.Equal(o.SetAside, []string{"s_logs@1"}) || !logs.Former[0].IsUnvisited || uploads.Epoch != 1 {
+			if !slices.Equal(o.SetAside, []string{logs.Name + "@1"}) || !logs.Former[0].IsUnvisited || uploads.Epoch != 1 {
 				r.Errorf("got %+v and the volumes %+v and %+v, want only the logs replaced", o, logs, uploads)
 			}
 			if len(logs.Checkpoints) != 1 {
