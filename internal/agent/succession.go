@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -198,7 +199,8 @@ func sharesStorage(a, b *cluster.Task) bool {
 			continue
 		}
 
-		writesToo := func(other mount.Mount) bool { return other.Source == m.Source && !other.ReadOnly }
+		name := template.VolumeName(a, m.Source)
+		writesToo := func(other mount.Mount) bool { return template.VolumeName(b, other.Source) == name && !other.ReadOnly }
 		if slices.ContainsFunc(b.Spec.ContainerSpec.Mounts, writesToo) {
 			return true
 		}

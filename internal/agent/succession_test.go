@@ -22,11 +22,12 @@ func TestSuccessorWaitsForPredecessor(t *testing.T) {
 		slot            int
 		want            swarm.TaskState
 	}{
-		{"the same slot", swarm.TaskStateShutdown, "svc", "data", 1, swarm.TaskStateReady},
-		{"a removed service's volume", swarm.TaskStateRemove, "new", "data", 1, swarm.TaskStateReady},
+		{"the same slot", swarm.TaskStateShutdown, "svc", "data1", 1, swarm.TaskStateReady},
+		{"a removed service's volume", swarm.TaskStateRemove, "new", "data1", 1, swarm.TaskStateReady},
+		{"that volume by a template", swarm.TaskStateRemove, "new", "data{{.Task.Slot}}", 1, swarm.TaskStateReady},
 		{"another volume", swarm.TaskStateRemove, "new", "other", 1, swarm.TaskStateRunning},
-		{"another replica", swarm.TaskStateShutdown, "svc", "data", 2, swarm.TaskStateRunning},
-		{"start-first", swarm.TaskStateRunning, "svc", "data", 1, swarm.TaskStateRunning},
+		{"another replica", swarm.TaskStateShutdown, "svc", "data1", 2, swarm.TaskStateRunning},
+		{"start-first", swarm.TaskStateRunning, "svc", "data1", 1, swarm.TaskStateRunning},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -34,7 +35,7 @@ func TestSuccessorWaitsForPredecessor(t *testing.T) {
 				f.startAgent()
 				old := newTask("a", 0)
 				old.Spec.ContainerSpec.StopGracePeriod = new(100 * time.Second)
-				old.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/v"}}
+				old.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data1", Target: "/v"}}
 				f.createTasks(old)
 				f.waitForState("a", swarm.TaskStateRunning)
 

@@ -3,7 +3,6 @@ package cluster
 import (
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
@@ -87,21 +86,6 @@ func sameImage(a, b string) bool {
 	_, digestA := SplitDigest(a)
 	_, digestB := SplitDigest(b)
 	return a == b || (digestA != "" && digestA == digestB)
-}
-
-// WrittenVolumes returns the named volumes to which a service writes, by their paths. spec may be nil.
-func WrittenVolumes(spec *swarm.ServiceSpec) map[string]string {
-	if spec == nil || spec.TaskTemplate.ContainerSpec == nil {
-		return nil
-	}
-
-	volumes := map[string]string{}
-	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
-		if m.Type == mount.TypeVolume && m.Source != "" && !m.ReadOnly {
-			volumes[m.Target] = strings.ReplaceAll(m.Source, "{{.Task.Slot}}", "1") // as another service would name it
-		}
-	}
-	return volumes
 }
 
 // ownsData reports whether a service writes to files that outlast its tasks, and that two versions may not share.

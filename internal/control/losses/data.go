@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/template"
 )
 
 // location identifies data: a volume with an optional subpath, or a folder of the host.
@@ -41,8 +42,7 @@ func deriveData(spec *swarm.ServiceSpec) map[string]storage {
 		case strings.HasPrefix(m.Target, "/.shoal/"): // an empty volume that ties a service to its bind's node
 			continue
 		case m.Type == mount.TypeVolume && m.Source != "":
-			// That is how another service would name it.
-			s.volume = strings.NewReplacer("{{.Task.Slot}}", "1", "{{.Service.Name}}", spec.Name).Replace(m.Source)
+			s.volume = template.FirstVolumeName(spec, m.Source)
 			s.isFromFolder = cluster.IsFromFolder(spec.Labels[cluster.LabelStack], m)
 			s.isUnnamed = cluster.IsSlotVolume(spec.Name, m)
 			if m.VolumeOptions != nil {

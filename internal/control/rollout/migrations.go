@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -33,7 +34,7 @@ func (all Specs) HasMigrations() bool {
 func (all Specs) FindReplacedVolume(earlier Specs) string {
 	isWritten, hasVolume := map[string]bool{}, map[string]bool{}
 	for _, spec := range all {
-		for target, volume := range cluster.WrittenVolumes(&spec) {
+		for target, volume := range template.WrittenVolumes(&spec) {
 			isWritten[volume], hasVolume[target] = true, true
 		}
 	}
@@ -44,7 +45,7 @@ func (all Specs) FindReplacedVolume(earlier Specs) string {
 			continue // it is removed or left out, and not renamed
 		}
 
-		for target, volume := range cluster.WrittenVolumes(&spec) {
+		for target, volume := range template.WrittenVolumes(&spec) {
 			if hasVolume[target] && !isWritten[volume] {
 				found = max(found, volume) // the same one in any order
 			}

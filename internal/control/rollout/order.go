@@ -6,6 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/template"
 )
 
 // stages lists the stages in their order.
@@ -137,6 +138,6 @@ func (all Specs) mayServeSteps(c *cluster.ServiceChange, steps []string) bool {
 		return cluster.Repository(cluster.ImageOf(new(all[step]))) == cluster.Repository(image)
 	}
 
-	return len(steps) > 0 && c.ID == "" && len(cluster.WrittenVolumes(c.Spec)) > 0 && len(all.dependencies(c.Name)) == 0 &&
+	return len(steps) > 0 && c.ID == "" && len(template.WrittenVolumes(c.Spec)) > 0 && len(all.dependencies(c.Name)) == 0 &&
 		!cluster.IsSwarmImage(image) && !slices.ContainsFunc(steps, hasImage)
 }

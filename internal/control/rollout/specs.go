@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/template"
 )
 
 // HasTemplate reports whether a service has the template of a spec, but for a forced restart.
@@ -54,10 +55,10 @@ func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
 // takesVolume reports whether a change makes its service, which had the spec old, write to a volume of a removed one.
 func takesVolume(c, removal *cluster.ServiceChange, old *swarm.ServiceSpec) bool {
 	writes := func(spec *swarm.ServiceSpec, volume string) bool {
-		return slices.Contains(slices.Collect(maps.Values(cluster.WrittenVolumes(spec))), volume)
+		return slices.Contains(slices.Collect(maps.Values(template.WrittenVolumes(spec))), volume)
 	}
 
-	for _, volume := range cluster.WrittenVolumes(removal.Before) {
+	for _, volume := range template.WrittenVolumes(removal.Before) {
 		if writes(c.Spec, volume) && !writes(old, volume) {
 			return true
 		}

@@ -50,10 +50,14 @@ func (v *View) PlanStartCopies(checkpointed []string) (copies []StartCopy) {
 			continue
 		}
 
+		successor := cluster.ShallowCopy(running[0])
+		successor.Labels, successor.Spec = c.Spec.Labels, c.Spec.TaskTemplate
+
 		next := StartCopy{ID: v.rollout.Checkpoint.StartCopyID(s.ID), Service: s.ID}
-		for _, name := range cluster.WrittenVolumes(c.Spec) {
+		for name, m := range homes.Mounts(successor) {
 			volume, exists := v.snap.VolumeAt(home.ID, name)
-			if exists && slices.Contains(checkpointed, volume.ID) && !slices.Contains(next.Volumes, volume) {
+			needsCopy := exists && !m.ReadOnly && slices.Contains(checkpointed, volume.ID)
+			if needsCopy && !slices.Contains(next.Volumes, volume) {
 				next.Volumes = append(next.Volumes, volume)
 			}
 		}
@@ -153,7 +157,9 @@ func (v *View) findDataReturn(s *cluster.Service) (r dataReturn) {
 			r.unfinished = append(r.unfinished, t)
 		}
 		if w != nil {
-			written = append(written, expandSources(t, w.Volumes)...)
+			for _, source := range w.Volumes { // a node reports them as the spec has them
+				written = append(written, template.VolumeName(t, source))
+			}
 			hasCrashed, hasConnected = hasCrashed || w.HasExited, hasConnected || w.HasConnected
 		}
 	}
@@ -172,18 +178,6 @@ func (v *View) findDataReturn(s *cluster.Service) (r dataReturn) {
 		r.changed.Volumes = append(r.changed.Volumes, volumes[i])
 	}
 	return r
-}
-
-// expandSources returns the names of the volumes behind a task's mount sources, which a node reports as the spec has
-// them. A template that the task's slot does not determine stays as it is, and so matches no volume.
-func expandSources(t *cluster.Task, sources []string) []string {
-	names := slices.Clone(sources)
-	for i, source := range sources {
-		if name, ok := template.SlotName(t, source); ok {
-			names[i] = name
-		}
-	}
-	return names
 }
 
 // listTasksSinceOldImage returns the service's tasks that may have started since the last one with the earlier image,

@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -356,8 +357,10 @@ func describeDumpSteps(specs rollout.Specs, volume string) []string {
 	load := "The database does not have its data yet. Stop the services that write to it, and load the dump in " +
 		volume + " with the database's client."
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
-		mounts := specs[name].TaskTemplate.ContainerSpec.Mounts
-		if i := slices.IndexFunc(mounts, func(m mount.Mount) bool { return m.Source == volume }); i >= 0 {
+		spec := specs[name]
+		mounts := spec.TaskTemplate.ContainerSpec.Mounts
+		hasDump := func(m mount.Mount) bool { return template.FirstVolumeName(&spec, m.Source) == volume }
+		if i := slices.IndexFunc(mounts, hasDump); i >= 0 {
 			load += fmt.Sprintf(" It is at %s in: 'shoal exec -it %s.1 sh'", mounts[i].Target, name)
 			break
 		}

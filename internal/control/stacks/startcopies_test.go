@@ -76,9 +76,11 @@ func (c unvisitedCrash) release(r stackRig) {
 
 func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 	type crash = unvisitedCrash
-	nameBySlot := func(c *crash) { // as for an image's VOLUME that the file does not name
-		c.logsSource, c.logsName = "s_web.{{.Task.Slot}}.logs", "s_web.1.logs"
-		c.writes.Volumes = []string{c.logsSource}
+	nameBy := func(template string) func(*crash) {
+		return func(c *crash) {
+			c.logsSource, c.logsName = template, "s_web.1.logs"
+			c.writes.Volumes = []string{template}
+		}
 	}
 
 	for name, c := range map[string]struct {
@@ -86,7 +88,8 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 		goesBack bool
 	}{
 		"nobody has reached it":         {func(*crash) {}, true},
-		"its volume is named by slot":   {nameBySlot, true},
+		"its volume is named by slot":   {nameBy("s_web.{{.Task.Slot}}.logs"), true}, // like an unnamed VOLUME
+		"its volume has its name":       {nameBy("{{.Service.Name}}.{{ .Task.Slot }}.logs"), true},
 		"it has asked its database":     {func(c *crash) { c.writes.HasConnected = true }, true},
 		"Shoal has stopped it":          {func(c *crash) { c.writes.HasExited = false }, true},
 		"it may have worked for others": {func(c *crash) { c.writes.HasExited, c.writes.HasConnected = false, true }, false},

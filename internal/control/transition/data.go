@@ -5,6 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/cluster/template"
 )
 
 // mayHaveUpgradedDataInADeploy is [mayHaveUpgradedData] for a service's own failure action. That keeps Docker's
@@ -24,7 +25,7 @@ func mayHaveUpgradedData(snap *store.Snapshot, s *cluster.Service, r Return) boo
 
 	// In the older compatibility modes any new template counts, whatever its image and its tasks.
 	if !cluster.BehaviorOf(r.Change.Spec.Labels).KeepsNewProgramOnItsData {
-		return len(cluster.WrittenVolumes(inForce)) > 0
+		return len(template.WrittenVolumes(inForce)) > 0
 	}
 	return !r.FindNewWrites(snap, s).AllowsReturn()
 }

@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -85,7 +86,7 @@ func (w *NewWrites) addTask(t *cluster.Task, to *swarm.ServiceSpec) {
 
 	// A volume that the earlier program does not have cannot harm it, unless visitors have written there.
 	hadVisitors := !t.RunningAt.IsZero() || t.HasListener()
-	matters := func(source string) bool { return hadVisitors || to == nil || mountsSource(to, source) }
+	matters := func(source string) bool { return hadVisitors || to == nil || mountsSource(to, t, source) }
 
 	switch {
 	case slices.ContainsFunc(writes.Volumes, matters):
@@ -103,12 +104,13 @@ func (w *NewWrites) addTask(t *cluster.Task, to *swarm.ServiceSpec) {
 	}
 }
 
-// mountsSource reports whether the spec has a mount that may hold the files of source. Any host folder may contain
-// another.
-func mountsSource(spec *swarm.ServiceSpec, source string) bool {
+// mountsSource reports whether the spec has a mount that may hold the files that a task has in source. Any host
+// folder may contain another.
+func mountsSource(spec *swarm.ServiceSpec, t *cluster.Task, source string) bool {
 	c := cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
 	isHostFolder := len(source) > 0 && source[0] == '/'
-	return isHostFolder || slices.ContainsFunc(c.Mounts, func(m mount.Mount) bool { return m.Source == source })
+	isSameVolume := func(m mount.Mount) bool { return template.VolumeName(t, m.Source) == template.VolumeName(t, source) }
+	return isHostFolder || slices.ContainsFunc(c.Mounts, isSameVolume)
 }
 
 // mayBeStarting reports whether a task's node was told to start it, and may have done so without a report yet.
