@@ -208,6 +208,23 @@ func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSp
 	}
 }
 
+// warnOfRevertedImages names the services whose files ask for the return that an automatic rollback has refused, as
+// after a `git revert`. written holds the specs that the services get.
+func (s *submission) warnOfRevertedImages(h *handChanges, written rollout.Specs) {
+	if s.kind != kindDeploy {
+		return
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		known, spec := h.services[name], written[name]
+		leavesFailedImage := known.KeptNewImage && cluster.MayHaveUpgradedData(known.Live, &spec)
+		if leavesFailedImage && !cluster.MayHaveUpgradedData(known.Deployed, &spec) {
+			s.warn("%s returns to its earlier image, but a failed revision may have upgraded its data: "+
+				"to take the data back too, see 'shoal docs undo-a-release'", name)
+		}
+	}
+}
+
 // isStackStopped reports whether none of a stack's replicated services has replicas. Migrations do not count.
 func isStackStopped(snap *store.Snapshot, stack string) bool {
 	specs := control.StackSpecs(snap, stack)

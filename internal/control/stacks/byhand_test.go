@@ -392,6 +392,23 @@ func TestLeftoversOfAFailedRevisionAreNoChangesByHand(t *testing.T) {
 	})
 }
 
+func TestDeployOfTheOldImageWarnsOfUpgradedData(t *testing.T) {
+	for name, version := range map[string]int{"reverted": 1, "unchanged": 2, "fixed": 3} {
+		withStallingTasks(t, name, func(r stackRig) {
+			r.submit(safePart("db", 1, mounting("s_data")), safePart("web", 1))
+			r.submit(safePart("db", 2, mounting("s_data")), safePart("web", 2, stalling))
+			r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
+			r.passWithoutScans()
+
+			out := r.submit(safePart("db", version, mounting("s_data")), safePart("web", 1))
+			hasWarned := strings.Contains(strings.Join(out.Warnings, "\n"), "s_db returns to its earlier image")
+			if hasWarned != (name == "reverted") {
+				r.Errorf("got the warnings %q, want one about the data only for the earlier image", out.Warnings)
+			}
+		})
+	}
+}
+
 func TestRotationAndRestartAreNoChangesByHand(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		s := stackOf(safePart("web", 1, readingKey))

@@ -260,6 +260,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	written := rollout.Specs(revision.Services)
 	revision.Services = merge.listRecordedSpecs(ctx, rehearsal.snapshot(), sub, written)
 	sub.out.ChangesByHand = merge.report(before, rehearsal.snapshot(), sub)
+	sub.warnOfRevertedImages(merge.handChanges, written)
 	if err := rehearsal.checkLosses(ctx, sub, before, written); err != nil {
 		return err
 	}
