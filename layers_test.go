@@ -146,6 +146,7 @@ var limits = []limit{
 	{"docs", nil},
 	{"docs/generate", []string{"internal/api/httpapi", "internal/api/httpapi/openapi", "internal/cluster"}},
 	{"test/need", nil},
+	{"test/mounttest", []string{"test/need"}},
 	{"test/firewalls", []string{"test/need"}},
 
 	// Black-box tests and benchmarks import no internals, except those that measure one part alone.

@@ -2,13 +2,13 @@ package volume
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/onefs"
 )
 
 // CreateMarked creates a volume with a [Settings.Mark]. It leaves one that exists as it is.
@@ -50,5 +50,5 @@ func (s *Store) RemoveMarked(v Info) error {
 	if err := s.removeLocked(e); err != nil || s.dir == "" || e.Stamp.ID == "" {
 		return err
 	}
-	return os.RemoveAll(filepath.Join(s.CopiesDir(), e.Stamp.ID))
+	return onefs.RemoveAll(filepath.Join(s.CopiesDir(), e.Stamp.ID))
 }

@@ -1,11 +1,13 @@
 package volume
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/onefs"
 )
 
 // WasRemoved reports whether a user has removed the volume that had this stamp's ID and epoch. A volume that is absent
@@ -26,4 +28,18 @@ func (s *Store) noteRemoval(e *entry) {
 // removalNote returns a path in the directory of the volume's copy, with which the note is swept.
 func (s *Store) removalNote(stamp Stamp) string {
 	return filepath.Join(s.CopiesDir(), stamp.ID, fmt.Sprint("removed-", stamp.Epoch))
+}
+
+// removeLeftover deletes what an interrupted creation or removal has left in dir.
+func removeLeftover(dir string, onDamage durable.DamageFunc) {
+	err := onefs.RemoveAll(dir)
+	if err == nil {
+		return
+	}
+
+	remedy := "rm -r " + dir
+	if mount, ok := errors.AsType[*onefs.MountError](err); ok { // rm would erase the disk
+		remedy = "umount " + mount.Path
+	}
+	onDamage.Report(err, "a leftover of a volume still takes up space", remedy)
 }

@@ -374,6 +374,9 @@ func (s *Store) Discard(v Info, into string) error {
 	}
 
 	if into != "" {
+		if err := s.checkNoMount(e.Name); err != nil { // the mount would move into the copy
+			return err
+		}
 		if err := durable.Rename(v.Dir, into); err != nil {
 			return err
 		}

@@ -34,6 +34,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/onefs"
 )
 
 const (
@@ -102,10 +103,7 @@ func Open(dir string, r EventFunc, onDamage durable.DamageFunc) (*Store, error) 
 
 	for _, d := range list {
 		if strings.HasPrefix(d.Name(), ".") {
-			if err := os.RemoveAll(s.volumeDir(d.Name())); err != nil {
-				onDamage.Report(err, "a leftover of a volume still takes up space", "rm -r "+s.volumeDir(d.Name()))
-			}
-
+			removeLeftover(s.volumeDir(d.Name()), onDamage)
 			continue
 		}
 
@@ -434,6 +432,9 @@ func (s *Store) deleteDir(e *entry) error {
 	if err := s.unmountBacking(e); err != nil { // never delete files on the backing file system
 		return err
 	}
+	if err := s.checkNoMount(e.Name); err != nil {
+		return err
+	}
 
 	tmp, err := os.MkdirTemp(s.dir, ".gone-")
 	if err != nil {
@@ -446,7 +447,7 @@ func (s *Store) deleteDir(e *entry) error {
 		return err
 	}
 
-	return os.RemoveAll(tmp)
+	return onefs.RemoveAll(tmp)
 }
 
 // listFilters holds the filters of GET /volumes. All values of label must match; for other keys, any value.

@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"sync"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
@@ -71,7 +71,7 @@ func (b *backupMaker) readLocalCopy(
 // copyLocally fills the locked copy from the home's own data.
 func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
 	// The room is checked even after a failure, since a lack of it has a way out to name.
-	leftoverErr := os.RemoveAll(filepath.Join(b.state.dir, restoreDirName)) // of a test that a crash has interrupted
+	leftoverErr := onefs.RemoveAll(filepath.Join(b.state.dir, restoreDirName)) // of a test that a crash has interrupted
 	invalidateErr := b.state.copy.Invalidate()
 	roomErr := b.state.checkRoomFor(ctx, b.home.measure(ctx))
 	if err := errors.Join(leftoverErr, invalidateErr, roomErr); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
@@ -104,7 +105,7 @@ func (k *Keeper) findUnrecorded() map[string][]func() error {
 
 		state := &volumeState{dir: filepath.Join(k.store.CopiesDir(), d.Name())}
 		if n, _ := state.readNotes(); n.Mark != "" {
-			removals[n.Mark] = append(removals[n.Mark], func() error { return os.RemoveAll(state.dir) })
+			removals[n.Mark] = append(removals[n.Mark], func() error { return onefs.RemoveAll(state.dir) })
 		}
 	}
 	return removals

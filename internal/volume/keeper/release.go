@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
@@ -123,12 +124,12 @@ func (s *volumeState) removeFiles() error {
 	if err := s.removeCopy(); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(filepath.Join(s.dir, checkpointsDirName)); err != nil {
+	if err := onefs.RemoveAll(filepath.Join(s.dir, checkpointsDirName)); err != nil {
 		return err
 	}
 	if n, _ := s.readNotes(); n.Left != 0 {
 		return os.RemoveAll(filepath.Join(s.dir, indexesDirName))
 	}
 
-	return os.RemoveAll(s.dir)
+	return onefs.RemoveAll(s.dir)
 }

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/volume/restic"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -97,7 +98,7 @@ func (t *moveTarget) restoreSettings(ctx context.Context, backup cluster.BackupR
 // withRestoreDir calls use with an empty directory for a restored backup, and then removes whatever is left of it.
 func (s *volumeState) withRestoreDir(use func(dir string) error) error {
 	staging := filepath.Join(s.dir, restoreDirName)
-	if err := os.RemoveAll(staging); err != nil {
+	if err := onefs.RemoveAll(staging); err != nil {
 		return err
 	}
 
@@ -105,7 +106,7 @@ func (s *volumeState) withRestoreDir(use func(dir string) error) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	defer os.RemoveAll(staging)
+	defer onefs.RemoveAll(staging)
 
 	return use(dir)
 }

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -200,14 +201,14 @@ func (s *volumeState) removeCopy() error {
 	s.copy = nil
 	dir := filepath.Join(s.dir, copyDirName)
 	gone := dir + durable.TempSuffix
-	if err := os.RemoveAll(gone); err != nil {
+	if err := onefs.RemoveAll(gone); err != nil {
 		return err
 	}
 	if err := durable.Rename(dir, gone); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 
-	return os.RemoveAll(gone)
+	return onefs.RemoveAll(gone)
 }
 
 // ListCopies returns the IDs of the volumes that have a copy in the engine's directory for them. It needs no keeper.

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/onefs"
 )
 
 // The files in a copy's directory.
@@ -324,7 +325,7 @@ func (c *Copy) Replace(v Version, fill func(dir string) error) error {
 	if err := c.Invalidate(); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(c.Dir()); err != nil {
+	if err := onefs.RemoveAll(c.Dir()); err != nil {
 		return err
 	}
 	if err := os.Mkdir(c.Dir(), 0o700); err != nil {

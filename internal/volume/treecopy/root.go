@@ -12,18 +12,19 @@ package treecopy
 import (
 	"errors"
 	"io/fs"
-	"os"
 	"path"
 	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/lib/onefs"
 )
 
 // maxAttrBytes is the kernel's limit for the value of an extended attribute, and for a file's list of their names.
 const maxAttrBytes = 64 << 10
 
-// root resolves paths below a directory. Unlike [os.Root], it follows no symbolic link at all.
+// root resolves paths below a directory. Unlike os.Root, it follows no symbolic link at all.
 type root struct {
 	fd int
 
@@ -91,7 +92,7 @@ func (r *root) removeAll(name string) error {
 
 	switch {
 	case errors.Is(err, unix.EISDIR):
-		return os.RemoveAll(procPath(dir) + "/" + base)
+		return onefs.RemoveAll(procPath(dir) + "/" + base)
 	case isGone(err):
 		return nil
 	}
