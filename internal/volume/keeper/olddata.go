@@ -57,6 +57,16 @@ func (d *oldData) putAside(ctx context.Context) error {
 		}
 	}
 
+	// A mount point cannot be renamed. Demanding a lease, which this node no longer gets, keeps containers out.
+	if disk, _ := store.FindOwnDisk(local.Name); disk.IsWholeFolder && !local.Leased {
+		stamp := local.Stamp
+		stamp.Leased = true
+		if err := store.SetStamp(local, stamp); err != nil {
+			return err
+		}
+		local.Stamp = stamp
+	}
+
 	err = d.state.updateNotes(func(n *notes) bool {
 		n.Left, n.LeftFor = local.Epoch, d.orders.Home
 		return true
@@ -177,6 +187,9 @@ func (d *oldData) expireUnvisited(ctx context.Context, v volume.Info) bool {
 func (d *oldData) reuseAsCopy() error {
 	for _, v := range d.keeper.aside.list(d.orders.ID) {
 		if d.state.copy.Version != nil || v.HandedOver.IsZero() {
+			continue
+		}
+		if d.keeper.store.CheckReplaceable(v.Name) != nil { // the copy's passes would overwrite the user's disk
 			continue
 		}
 		if err := d.state.saveSettings(v.Settings); err != nil {

@@ -142,6 +142,9 @@ func (k *Keeper) guardStartCopy(ctx context.Context, s *startCopy, parts []wante
 		if c.volume.currentReport().Checkpoint(c.ID).ID != "" {
 			return errDaemonRestart
 		}
+		if err := k.store.CheckReplaceable(c.volume.name); err != nil {
+			return err
+		}
 
 		stop, err := k.store.WatchMounts(c.volume.name, func(container string) {
 			s.noteMount(volumeMount{c.volume.name, container})

@@ -49,6 +49,9 @@ func (t *moveTarget) receiveStep(ctx context.Context) error {
 	if err := t.checkNameFree(ctx); err != nil {
 		return err
 	}
+	if err := t.checkOwnDisk(); err != nil {
+		return err
+	}
 	if done == cluster.StepLast {
 		if err := t.checkFinalCopy(ctx); err != nil {
 			return err
@@ -107,6 +110,24 @@ func (t *moveTarget) checkNameFree(ctx context.Context) error {
 	}
 
 	return err
+}
+
+// checkOwnDisk returns an error if the move's data would take the place of a disk that a user has given the volume.
+func (t *moveTarget) checkOwnDisk() error {
+	disk, err := t.keeper.store.FindOwnDisk(t.orders.Name)
+	if err != nil || disk.Path == "" {
+		return err
+	}
+
+	// In a failover the data matters more than its disk. And a link to a disk that has died must not block a restore.
+	_, dataErr := t.keeper.findData(t.orders)
+	isFailover := t.orders.Moving.Source == cluster.SourceCopy
+	if (isFailover && !disk.IsWholeFolder) || (disk.IsLink && errors.Is(dataErr, errVanished)) {
+		t.state.log.Warn("the volume will not be on its own disk, which is set aside", "disk", disk.Path)
+		return nil
+	}
+
+	return t.keeper.store.CheckReplaceable(t.orders.Name)
 }
 
 // fetchImages keeps downloads out of the pause, and tasks from stopping for a node that could not start them.
