@@ -120,10 +120,19 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 
 	// Only the daemon that has started the container has seen all commands in it.
 	if contacts, err := r.agent.cfg.Engine.Contacts(ctx, r.containerID); err == nil && r.volumeMarks != nil {
-		writes.IsUnvisited = contacts.Accepted == 0 && !contacts.WasEntered
 		writes.HasConnected = contacts.Opened > 0
+		mayHaveWorked := writes.HasConnected && r.socketHistory.mayHaveListened
+		writes.IsUnvisited = contacts.Accepted == 0 && !contacts.WasEntered && !mayHaveWorked
 	}
 	return writes
+}
+
+// watchForListener checks often while a rollback may depend on whether the task has listened. The kernel keeps no trace
+// of a listener, so a worker that crashes between two checks would pass for one that has never got that far.
+func (m *monitor) watchForListener(t *cluster.Task) {
+	if t.Readiness != nil && t.Readiness.ReportsWrites && !m.runner.socketHistory.mayHaveListened {
+		m.checkAgainIn(max(maxListenBackoff, time.Since(m.startedAt)/50))
+	}
 }
 
 // reportFinalWrites scans the volumes of a task whose container has stopped, if the managers want to know. It must

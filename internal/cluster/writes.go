@@ -17,7 +17,8 @@ type Writes struct {
 	IsFinal bool `json:",omitempty"`
 
 	// IsUnvisited means that the container has accepted no TCP connection, and that nobody has run a command in it or
-	// copied a file into it. It is false if the node cannot tell.
+	// copied a file into it. It is false if the node cannot tell, and if the container has both listened and opened a
+	// connection, like a worker that has begun to take jobs. Version 0.6.0 does not check the latter.
 	IsUnvisited bool `json:",omitempty"`
 	// HasConnected means that the container has opened a TCP connection, over which it may have fetched work.
 	HasConnected bool `json:",omitempty"`

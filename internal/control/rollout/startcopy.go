@@ -150,7 +150,7 @@ func (v *View) findDataReturn(s *cluster.Service) (r dataReturn) {
 	for _, t := range tasks {
 		w := t.Writes()
 		hasLastReport := w != nil && w.IsFinal
-		if (t.Ended() && !hasLastReport) || (w != nil && !w.IsUnvisited) {
+		if (t.Ended() && !hasLastReport) || (w != nil && !w.IsUnvisited) || mayHaveFinishedJobs(t) {
 			return dataReturn{}
 		}
 		if !hasLastReport {
@@ -178,6 +178,13 @@ func (v *View) findDataReturn(s *cluster.Service) (r dataReturn) {
 		r.changed.Volumes = append(r.changed.Volumes, volumes[i])
 	}
 	return r
+}
+
+// mayHaveFinishedJobs reports whether a task has got as far as listening, and has opened a connection. Its writes may
+// then be all that is left of jobs from a queue. A node of version 0.6.0 reports such a task as unvisited.
+func mayHaveFinishedJobs(t *cluster.Task) bool {
+	hasListened := t.HasListener() || t.ListensOnlyOnLoopback()
+	return hasListened && t.Writes() != nil && t.Writes().HasConnected
 }
 
 // listTasksSinceOldImage returns the service's tasks that may have started since the last one with the earlier image,

@@ -18,6 +18,7 @@ type unvisitedCrash struct {
 	logsSource, logsName string
 
 	oldListens bool
+	newSockets *cluster.Sockets
 	writes     cluster.Writes
 	// copyReport has the ID of the new task, unless a case changes that.
 	copyReport  cluster.CheckpointReport
@@ -56,7 +57,7 @@ func (c unvisitedCrash) release(r stackRig) {
 	}
 
 	r.reportAs("s_web", swarm.TaskStateStarting, func(t *cluster.Task) {
-		t.Notes = cluster.NewTaskNotes(&c.writes, nil)
+		t.Notes, t.Sockets = cluster.NewTaskNotes(&c.writes, nil), c.newSockets
 		t.Finding = &cluster.Finding{Kind: cluster.FindingOutOfMemory, Message: "the cause"}
 		t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateFailed, Err: "exit 1"}, r.Store.Now())
 	})
@@ -83,6 +84,13 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 		}
 	}
 
+	listen := func(addr string, hasConnected bool) func(*crash) {
+		return func(c *crash) {
+			c.newSockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(addr)}}
+			c.writes.HasConnected = hasConnected
+		}
+	}
+
 	for name, c := range map[string]struct {
 		change   func(*crash)
 		goesBack bool
@@ -93,6 +101,9 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 		"it has asked its database":     {func(c *crash) { c.writes.HasConnected = true }, true},
 		"Shoal has stopped it":          {func(c *crash) { c.writes.HasExited = false }, true},
 		"it may have worked for others": {func(c *crash) { c.writes.HasExited, c.writes.HasConnected = false, true }, false},
+		"it has only listened":          {listen("0.0.0.0:80", false), true},
+		"it has listened and connected": {listen("0.0.0.0:80", true), false},
+		"it has done so on loopback":    {listen("127.0.0.1:80", true), false},
 		"it has had a visitor":          {func(c *crash) { c.writes.IsUnvisited = false }, false},
 		"it has written a host folder":  {func(c *crash) { c.writes.Volumes = []string{"s_logs", "/srv"} }, false},
 		"the old task was no server":    {func(c *crash) { c.oldListens = false }, false},
