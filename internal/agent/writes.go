@@ -154,6 +154,9 @@ func (r *runner) reportFinalWrites(ctx context.Context, hasExited bool) {
 		writes = r.scanVolumes(ctx)
 	}
 	writes.IsFinal, writes.HasExited = true, hasExited
+	if r.agent.cfg.Volumes != nil && writes.IsUnvisited && !writes.HasConnected {
+		r.agent.cfg.Volumes.NoteNoConnection(r.containerID)
+	}
 	r.reportWrites(writes)
 }
 

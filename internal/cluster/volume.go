@@ -152,8 +152,9 @@ type FormerHome struct {
 	StoppedAt time.Time `json:"StoppedAt,omitzero"`
 	// Lost means that the node was down or without its disk, and may have writes that no user chose to discard.
 	Lost bool `json:",omitempty"`
-	// IsUnvisited means that a start copy has replaced the data. The node deletes such data after a day, or when there is
-	// more of it. It is a hint of [Level7].
+	// IsUnvisited means that a start copy has replaced the writes of tasks that had no connection. The node may delete
+	// such data after a day, or when there is more of it. Version 0.6.0 also sets it for tasks that have opened a
+	// connection. It is a hint of [Level7].
 	IsUnvisited bool `json:",omitempty"`
 }
 

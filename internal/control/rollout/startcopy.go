@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -19,6 +20,10 @@ import (
 
 // returnPatience is how long a stopped service waits for the restore of its start copies.
 const returnPatience = 10 * time.Minute
+
+// maxKeptData is how many sets of replaced data that only a user may delete a volume can have before Shoal adds no
+// more by itself. Each is a full copy, and a pipeline can fail many times.
+const maxKeptData = 3
 
 // StartCopy is one service's copy of its volumes from just before its new image started.
 type StartCopy struct {
@@ -120,6 +125,8 @@ type dataReturn struct {
 	// the copy.
 	unfinished []*cluster.Task
 	awaitsCopy bool
+	// atLimit is the volume whose [maxKeptData] is all that rules the way back out, or nil.
+	atLimit *cluster.Volume
 }
 
 // findDataReturn judges whether a changed service may go back to its start copy.
@@ -177,7 +184,46 @@ func (v *View) findDataReturn(s *cluster.Service) (r dataReturn) {
 		}
 		r.changed.Volumes = append(r.changed.Volumes, volumes[i])
 	}
+
+	for _, volume := range r.changed.Volumes {
+		if hasConnected && len(listKeptData(volume)) >= maxKeptData {
+			return dataReturn{atLimit: volume}
+		}
+	}
 	return r
+}
+
+// listKeptData names the data that rollbacks and restores have set aside on a volume's node until a user removes it.
+func listKeptData(v *cluster.Volume) (names []string) {
+	for _, f := range v.Former {
+		if f.Node == v.Home && !f.HandedOver && !f.Lost && !f.IsUnvisited {
+			names = append(names, fmt.Sprintf("%s@%d", v.Name, f.Epoch))
+		}
+	}
+	return names
+}
+
+// ExplainStayedData returns a line for each of the named services whose data cannot go back for a cause on its node.
+func (v *View) ExplainStayedData(stayed []string) (lines []string) {
+	for _, name := range stayed {
+		s := v.services[name]
+		if s == nil || v.changes[name] == nil {
+			continue
+		}
+
+		if volume := v.findDataReturn(s).atLimit; volume != nil {
+			lines = append(lines, fmt.Sprintf("The data of %s was not taken back, because earlier rollbacks "+
+				"and restores have left %s, which may hold writes that exist nowhere else. "+
+				"Save what you need, then remove them with 'shoal --node %s volume rm'.",
+				name, text.ListSome(listKeptData(volume), maxKeptData), homes.Hostname(v.snap, volume.Home)))
+		}
+
+		// All volumes of a start copy have the same error.
+		if id, volumes := v.listStartCopyVolumes(s); len(volumes) > 0 && volumes[0].CheckpointReport(id).Err != "" {
+			lines = append(lines, "The data of "+name+" cannot go back by itself: "+volumes[0].CheckpointReport(id).Err)
+		}
+	}
+	return lines
 }
 
 // mayHaveFinishedJobs reports whether a task has got as far as listening, and has opened a connection. Its writes may

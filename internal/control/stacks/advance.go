@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -316,6 +317,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	}
 
 	undo := view.Undo(t)
+	reason := strings.Join(append([]string{t.Reason}, view.ExplainStayedData(undo.Stayed)...), "\n")
 	d.withdraw(stack, func(s *cluster.Service) bool { return s.Spec.Name == t.Service })
 	for _, s := range d.snapshot().StackServices(stack.ID) {
 		if s.Held != nil {
@@ -330,7 +332,8 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	o.SetAside = view.ListSetAside()                                                          // only Level7 has start copies
 	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)] // only Level7 reports any
 
-	o.State, o.Service, o.Reason, o.WentBack = t.State, t.Service, asOutcomeText(d.snapshot(), stack.ID, t.Reason), t.GoesBack
+	o.State, o.Service, o.WentBack = t.State, t.Service, t.GoesBack
+	o.Reason = asOutcomeText(d.snapshot(), stack.ID, reason)
 	if len(r.Undo) > 0 {
 		o.State = cluster.RevisionRolling
 	}

@@ -175,7 +175,7 @@ func TestAnOperatorsRestoresLeaveABoundedNumberOfCopies(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.wantMention(plan.Notes, "Earlier restores have left s_data@0")
+		r.wantMention(plan.Notes, "failovers have left s_data@0")
 	})
 }
 

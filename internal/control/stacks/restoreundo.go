@@ -116,7 +116,9 @@ func checkRoomForOldData(ctx context.Context, v *cluster.Volume, move *cluster.V
 	}
 
 	return refusal("volume %s has %d sets of old data already, which is the limit for an operator:\n"+
-		"ask an admin to remove %s with 'shoal volume rm' on its node\nTo list them: shoal volume ls --swarm",
+		"ask an admin to remove %s with 'shoal volume rm' on its node\n"+
+		"Each set may hold writes that exist nowhere else, so save what you need first\n"+
+		"To list them: shoal volume ls --swarm",
 		v.Name, len(names), names[0])
 }
 
@@ -132,6 +134,7 @@ func describeOldData(volumes []*cluster.Volume) []string {
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{"Earlier restores have left " + text.ListSome(names, maxOldData) +
-		". To free their room, run 'shoal volume rm' on their node."}
+	return []string{"Earlier restores, rollbacks or failovers have left " + text.ListSome(names, maxOldData) +
+		", which may hold writes that exist nowhere else. " +
+		"Save what you need, then free their room with 'shoal volume rm' on their node."}
 }

@@ -24,6 +24,8 @@ type unvisitedCrash struct {
 	copyReport  cluster.CheckpointReport
 	isProtected bool
 	restoreErr  string
+	// former is the data that each volume has set aside before, apart from its node.
+	former []cluster.FormerHome
 }
 
 // release deploys two versions of a service with two volumes, and lets the node answer until the second has failed.
@@ -52,6 +54,10 @@ func (c unvisitedCrash) release(r stackRig) {
 			report.Checkpoints = slices.Clone(report.Checkpoints[:1])
 			c.copyReport.ID, c.copyReport.At = v.Checkpoints[len(v.Checkpoints)-1].ID, r.Store.Now()
 			report.Checkpoints = append(report.Checkpoints, c.copyReport)
+			for _, f := range c.former {
+				f.Node = v.Home
+				v.Former, report.Aside = append(v.Former, f), append(report.Aside, cluster.AsideData{Epoch: f.Epoch})
+			}
 			v.Reports = map[string]cluster.VolumeReport{v.Home: report}
 		})
 	}
@@ -130,12 +136,53 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 
 			r.want("s_web.1=1")
 			o := r.wantFailure("1=live 2=failed", "the cause")
-			if !slices.Equal(o.SetAside, []string{logs.Name + "@1"}) || !logs.Former[0].IsUnvisited || uploads.Epoch != 1 {
+			if !slices.Equal(o.SetAside, []string{logs.Name + "@1"}) || uploads.Epoch != 1 {
 				r.Errorf("got %+v and the volumes %+v and %+v, want only the logs replaced", o, logs, uploads)
+			}
+			if mayExpire := logs.Former[0].IsUnvisited; mayExpire == crash.writes.HasConnected {
+				r.Errorf("got %+v, want the data to expire only if the task had no connection", logs.Former)
 			}
 			if len(logs.Checkpoints) != 1 {
 				r.Errorf("got the checkpoints %+v, want only that from before the deploy", logs.Checkpoints)
 			}
 		})
 	}
+}
+
+func TestRollbacksSetAsideOnlySoMuchData(t *testing.T) {
+	kept := cluster.FormerHome{}
+	for name, c := range map[string]struct {
+		former       []cluster.FormerHome
+		hasConnected bool
+		goesBack     bool
+	}{
+		"two sets are kept":          {[]cluster.FormerHome{kept, kept, {IsUnvisited: true}, {Lost: true}}, true, true},
+		"three sets are kept":        {[]cluster.FormerHome{kept, kept, kept}, true, false},
+		"the task had no connection": {[]cluster.FormerHome{kept, kept, kept}, false, true},
+	} {
+		withStallingTasks(t, name, func(r stackRig) {
+			crash := unvisitedCrash{logsSource: "s_logs", logsName: "s_logs", oldListens: true}
+			crash.former, crash.writes.HasConnected = c.former, c.hasConnected
+			crash.writes.Volumes = []string{"s_logs"}
+			crash.writes.IsFinal, crash.writes.IsUnvisited, crash.writes.HasExited = true, true, true
+			crash.release(r)
+
+			if c.goesBack {
+				r.wantFailure("1=live 2=failed", "the cause")
+			} else {
+				r.wantFailure("1=superseded 2=failed", "may hold writes that exist nowhere else")
+			}
+		})
+	}
+}
+
+func TestAFailureSaysWhyThereIsNoStartCopy(t *testing.T) {
+	withStallingTasks(t, "a disk of its own", func(r stackRig) {
+		crash := unvisitedCrash{logsSource: "s_logs", logsName: "s_logs", oldListens: true}
+		crash.writes = cluster.Writes{Volumes: []string{"s_logs"}, IsFinal: true, IsUnvisited: true}
+		crash.copyReport.Err = "volume s_logs has a disk of its own"
+		crash.release(r)
+
+		r.wantFailure("1=superseded 2=failed", "cannot go back by itself: "+crash.copyReport.Err)
+	})
 }

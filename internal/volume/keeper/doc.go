@@ -1,7 +1,8 @@
 // Package keeper does a node's part for the volumes that a swarm keeps track of. The managers decide and write the
 // volume's record; the keeper makes the node's disk agree with it, and sends a report of what the node has. Every step
 // can be repeated, so a crash or a new record may interrupt it anywhere. It never deletes a volume's data, unless
-// another node has confirmed that it received all of it, or it was created for a preview that has ended.
+// another node has confirmed that it received all of it, it was created for a preview that has ended, or it differs
+// from a start copy only by the writes of tasks without any connection. It never deletes across a mount.
 //
 // # Words
 //

@@ -90,6 +90,7 @@ func (d *oldData) putAside(ctx context.Context) error {
 
 	d.state.log.Info("put the data of an earlier epoch aside", "as", name, "handed-over", !handedOver.IsZero())
 	delete(d.state.keepUntil, name)
+	d.state.unconnected[name] = d.state.hadNoConnection.Swap(false)
 	return d.state.freeSpace()
 }
 
@@ -156,9 +157,14 @@ func (d *oldData) expire(ctx context.Context, v volume.Info) bool {
 	return true
 }
 
-// expireUnvisited deletes data that a start copy has replaced, and reports whether it did. Only the newest is kept, for
-// keepTime, so that a pipeline which keeps failing cannot fill the disk.
+// expireUnvisited deletes what tasks without any connection wrote before a start copy replaced it, and reports whether
+// it did. Only the newest is kept, for keepTime, so that a pipeline which keeps failing cannot fill the disk.
 func (d *oldData) expireUnvisited(ctx context.Context, v volume.Info) bool {
+	// The record is not enough: managers of version 0.6.0 also mark the data of tasks that took jobs from a queue.
+	if !d.state.unconnected[v.Name] {
+		return false
+	}
+
 	isUnvisited, hasNewer := false, false
 	for _, f := range d.former {
 		if f.IsUnvisited && f.Node == d.orders.Node {
@@ -174,11 +180,12 @@ func (d *oldData) expireUnvisited(ctx context.Context, v volume.Info) bool {
 	if !hasNewer && now < d.state.keepUntil[v.Name] {
 		return false
 	}
-	if d.keeper.store.Remove(ctx, v.Name, true) != nil { // a container uses it
+	if d.keeper.store.Remove(ctx, v.Name, true) != nil { // a container uses it, or a disk is mounted in it
 		return false
 	}
 
 	delete(d.state.keepUntil, v.Name)
+	delete(d.state.unconnected, v.Name)
 	return true
 }
 

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -93,21 +94,75 @@ func TestStartCopyIsGivenUp(t *testing.T) {
 	})
 }
 
-func TestUnvisitedDataIsKeptOnceAndForADay(t *testing.T) {
-	s := newSwarm(t)
-	for _, move := range []string{"first", "second"} {
-		s.update(func(v *cluster.Volume) {
-			v.Moving = &cluster.VolumeMove{ID: move, To: "a", Source: cluster.SourceEmpty, Step: cluster.StepCopying}
-		})
-		s.a.waitReport("the data is fetched", func(r report) bool { return r.Move == move && r.Done == cluster.StepLast })
-		s.update(func(v *cluster.Volume) {
-			v.Former = append(slices.Clone(v.Former), cluster.FormerHome{Node: "a", Epoch: v.Epoch, IsUnvisited: true})
-			v.Epoch, v.Moving = v.Epoch+1, nil
-		})
-		s.a.waitUsable("db")
-	}
+// rollBackRelease runs a new task, and restores its start copy. As in version 0.6.0, the record calls the replaced data
+// unvisited whether or not the task has had a connection.
+func (s *testSwarm) rollBackRelease(id string, hasConnected bool) {
+	s.update(func(v *cluster.Volume) {
+		v.Checkpoints = []cluster.Checkpoint{{ID: id, Node: "a", BeforeStartOf: "web"}}
+	})
 
-	s.a.waitReport("the older data is deleted", func(r report) bool { return len(r.Aside) == 1 && r.Aside[0].Epoch == 2 })
+	task := &cluster.Task{}
+	task.ID, task.ServiceID = id, "web"
+	s.a.keeper.AnnounceStart(s.t.Context(), task, id)
+	s.a.write("db", id)
+	if !hasConnected {
+		s.a.keeper.NoteNoConnection(id)
+	}
+	s.a.waitReport("the start copy is complete", func(r report) bool { return r.Checkpoint(id).IsComplete() })
+
+	move := cluster.VolumeMove{ID: id, To: "a", Source: cluster.SourceCheckpoint, Step: cluster.StepCopying}
+	move.Checkpoint = id
+	s.update(func(v *cluster.Volume) { v.Moving = &move })
+	s.a.waitReport("the data is fetched", func(r report) bool { return r.Move == id && r.Done == cluster.StepLast })
+
+	s.update(func(v *cluster.Volume) {
+		v.Former = append(slices.Clone(v.Former), cluster.FormerHome{Node: "a", Epoch: v.Epoch, IsUnvisited: true})
+		v.Epoch, v.Moving, v.Checkpoints = v.Epoch+1, nil, nil
+	})
+	s.a.waitUsable("db")
+}
+
+// waitAside waits until the node reports exactly the named data as set aside.
+func (n *testNode) waitAside(names ...string) {
+	n.swarm.t.Helper()
+	n.waitReport(fmt.Sprint("the node keeps ", names), func(r report) bool {
+		return slices.EqualFunc(r.Aside, names, func(a cluster.AsideData, name string) bool { return a.Name == name })
+	})
+}
+
+func TestDataOfATaskWithoutConnectionsIsKeptOnceAndForADay(t *testing.T) {
+	s := newPatientSwarm(t)
+	s.rollBackRelease("first", false)
+	s.rollBackRelease("second", false)
+
+	s.a.waitAside("db@2")
 	s.ahead.Add(int64(keepTime))
-	s.a.waitReport("the newer data is deleted", func(r report) bool { return len(r.Aside) == 0 })
+	s.a.waitAside()
+}
+
+func TestSetAsideDataThatMayHoldWorkIsNeverDeleted(t *testing.T) {
+	for name, setAside := range map[string]func(*testSwarm){
+		"the task has connected": func(s *testSwarm) { s.rollBackRelease("first", true) },
+		"an earlier daemon has set it aside": func(s *testSwarm) {
+			s.rollBackRelease("first", false)
+			s.a.start()
+			s.a.keeper.maxStartDelay = time.Minute
+			s.a.waitUsable("db")
+		},
+		"a disk is mounted in it": func(s *testSwarm) {
+			s.rollBackRelease("first", false)
+			_, disk := s.a.mountDisk("db@1/_data/wal")
+			s.t.Cleanup(disk.WantIntact)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newPatientSwarm(t)
+			setAside(s)
+			s.rollBackRelease("second", false)
+			s.a.wantContent("db@1", "first")
+
+			s.ahead.Add(int64(keepTime))
+			s.a.waitAside("db@1")
+		})
+	}
 }

@@ -74,6 +74,12 @@ type volumeState struct {
 	// keepUntil holds the uptime at which each handed-over or unvisited volume may go, by name. Only [oldData] uses it.
 	keepUntil map[string]time.Duration
 
+	// hadNoConnection means that the latest restore of a checkpoint is to replace only the writes of tasks without a
+	// connection. unconnected has the names under which such data was put aside; only [oldData] uses it. Neither is
+	// stored, so a restart keeps that data for good.
+	hadNoConnection atomic.Bool
+	unconnected     map[string]bool
+
 	// Keeper.mu guards the rest.
 	assignment *assignment // the latest, which may be canceled
 	report     cluster.VolumeReport
@@ -91,9 +97,10 @@ func newVolumeState(k *Keeper, record protocol.Volume) *volumeState {
 		sizeMu: make(semaphore, 1),
 		report: record.Reports[k.cfg.NodeID],
 
-		carryMu:   make(semaphore, 1),
-		turns:     map[string]*pullerTurn{},
-		keepUntil: map[string]time.Duration{},
+		carryMu:     make(semaphore, 1),
+		turns:       map[string]*pullerTurn{},
+		keepUntil:   map[string]time.Duration{},
+		unconnected: map[string]bool{},
 	}
 }
 

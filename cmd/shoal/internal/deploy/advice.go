@@ -119,7 +119,8 @@ func describeUndo(stack string, o cluster.Outcome) (lines []string) {
 
 	if len(o.SetAside) > 0 {
 		sentence := "No visitor had reached the new version, so what it wrote to its volumes was taken back too. " +
-			"The replaced data is kept for a day, or until this happens again, as " + text.List(o.SetAside) + "."
+			"The replaced data is in " + text.List(o.SetAside) + ". If the new version had opened a connection, " +
+			"that data may hold finished work, such as jobs from a queue, and stays until you remove it."
 		lines = append(lines, progress.Wrap(sentence, ""))
 	}
 	if len(o.Migrated) > 0 {

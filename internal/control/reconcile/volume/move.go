@@ -261,7 +261,6 @@ func (b *planBuilder) abortMove(m *move, cause error) {
 // conflict with a plan that takes them back because their node has returned.
 func (b *planBuilder) commitChanges(m *move) []store.Change {
 	changes := b.editAll(m, func(v *cluster.Volume) {
-		_, isStartCopy := v.FindStartCopy(m.Checkpoint)
 		v.Former = append(v.Former, cluster.FormerHome{
 			Node:       v.Home,
 			Epoch:      v.Epoch,
@@ -269,7 +268,7 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 			StoppedAt:  m.Since,
 			Lost:       !homes.IsUpFor(b.snap, v.Home, v.ID) || m.Source == cluster.SourceCopy && !m.Requested,
 
-			IsUnvisited: isStartCopy,
+			IsUnvisited: b.replacesUnconnectedWrites(m, v),
 		})
 		if i := slices.Index(v.CopyOn, m.To); i >= 0 {
 			v.CopyOn[i] = v.Home // it has most of the data already
