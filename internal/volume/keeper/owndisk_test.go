@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/test/mounttest"
 )
 
@@ -108,12 +109,17 @@ func TestHandedOverDataWithAMountIsNotReused(t *testing.T) {
 func TestAStaleVolumeThatCannotBeRenamedAdmitsNoContainer(t *testing.T) {
 	s := newSwarm(t)
 	s.copyToB(time.Hour)
-	s.a.mountDisk("db")
+	point, _ := s.a.mountDisk("db")
+	must(t, os.Mkdir(point+"/_data", 0o700))
+	must(t, s.a.run("plain", "db"))
 
 	s.change(func() { s.a.cut = true })
 	s.move(s.b, cluster.SourceCopy)
 	s.change(func() { s.a.cut = false })
-	waitFor(t, "the stale volume admits no container", func() bool { return s.a.run("plain", "db") != nil })
+	waitFor(t, "the stale volume admits no container", func() bool {
+		must(t, s.a.Stop(t.Context(), "plain", engine.StopOptions{}))
+		return s.a.run("plain", "db") != nil
+	})
 }
 
 func TestRemovingACopyErasesNoMountedDisk(t *testing.T) {
