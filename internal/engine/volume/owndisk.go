@@ -1,7 +1,6 @@
 package volume
 
 import (
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -77,23 +76,28 @@ func (s *Store) CheckReplaceable(name string) error {
 		return err
 	}
 
-	kind, step := "mount", "unmount the disk"
+	kind := "mount"
 	if disk.IsLink {
-		kind, step = "link", "put an empty folder in place of the link"
+		kind = "link"
+	}
+	return ledger.Errorf(errdefs.ErrConflict,
+		"volume %s has a disk of its own (the %s %s), and Shoal cannot replace the data there", name, kind, disk.Path)
+}
+
+// DescribeDetaching returns the steps with which a user takes the named volume off its own disk.
+func (s *Store) DescribeDetaching(name string, disk OwnDisk) string {
+	step := "unmount the disk"
+	if disk.IsLink {
+		step = "put an empty folder in place of the link"
 	}
 
-	steps := fmt.Sprintf("%s, delete %s", step, s.diskFile(name))
 	switch disk.Path {
 	case s.volumeDir(name): // the volume's record is on that disk too
-		steps = "move the volume's folder to the disk that has " + s.dir
+		return "move the volume's folder to the disk that has " + s.dir
 	case s.dataDir(name):
-	default:
-		steps = step
+		return step + ", delete " + s.diskFile(name)
 	}
-
-	return ledger.Errorf(errdefs.ErrConflict,
-		"volume %s has a disk of its own (the %s %s), and Shoal cannot replace the data there. "+
-			"Stop what uses the volume, %s, and try again. Guide: shoal docs volumes", name, kind, disk.Path, steps)
+	return step
 }
 
 // checkNoMount returns an error if something is mounted in a volume's folder. It precedes a deletion, which would

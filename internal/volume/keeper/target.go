@@ -127,7 +127,11 @@ func (t *moveTarget) checkOwnDisk() error {
 		return nil
 	}
 
-	return t.keeper.store.CheckReplaceable(t.orders.Name)
+	if err := t.keeper.store.CheckReplaceable(t.orders.Name); err != nil {
+		return fmt.Errorf("%w. Stop what uses the volume, %s, and try again. Guide: shoal docs volumes",
+			err, t.keeper.store.DescribeDetaching(t.orders.Name, disk))
+	}
+	return nil
 }
 
 // fetchImages keeps downloads out of the pause, and tasks from stopping for a node that could not start them.

@@ -120,7 +120,8 @@ func describeUndo(stack string, o cluster.Outcome) (lines []string) {
 	if len(o.SetAside) > 0 {
 		sentence := "No visitor had reached the new version, so what it wrote to its volumes was taken back too. " +
 			"The replaced data is in " + text.List(o.SetAside) + ". If the new version had opened a connection, " +
-			"that data may hold finished work, such as jobs from a queue, and stays until you remove it."
+			"that data may hold finished work, such as jobs from a queue, and stays until you remove it. " +
+			"Only the data of a version without any connection is deleted, after a day or when this happens again."
 		lines = append(lines, progress.Wrap(sentence, ""))
 	}
 	if len(o.Migrated) > 0 {
