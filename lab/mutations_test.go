@@ -172,24 +172,64 @@ type mutationRun struct {
 // tries a sample, which SHOAL_MUTANTS_SEED changes.
 func TestMutations(t *testing.T) {
 	pattern := os.Getenv("SHOAL_MUTANTS")
-	projects := slices.DeleteFunc(listMutatedProjects(), func(p mutatedProject) bool {
-		return (p.isOrdinary && pattern == "") || len(chooseMutations(t, p, pattern)) == 0
+	limits := readDeployLimits(t)
+	if pattern != "." {
+		tryMutations(t, limits, func(p mutatedProject) []mutation {
+			if p.isOrdinary && pattern == "" {
+				return nil
+			}
+			return chooseMutations(t, p, pattern)
+		})
+		return
+	}
+
+	// A full run is divided, so that each subtest fits into a shard. Only the mutants that a limit matches can need
+	// it, so they are tried together.
+	isExcused := func(m mutation) bool {
+		return slices.ContainsFunc(limits, func(l *deployLimit) bool { return l.pattern.MatchString(m.Name) })
+	}
+	t.Run("limits", func(t *testing.T) {
+		tryMutations(t, limits, func(p mutatedProject) []mutation {
+			return slices.DeleteFunc(chooseMutations(t, p, pattern), func(m mutation) bool { return !isExcused(m) })
+		})
+
+		for _, limit := range limits {
+			if !limit.wasNeeded.Load() {
+				t.Errorf("%s lists `%s`, but no such mutant did harm: remove it", deployLimitsPage, limit.text)
+			}
+		}
 	})
+
+	for _, project := range listMutatedProjects() {
+		t.Run(project.name, func(t *testing.T) {
+			tryMutations(t, limits, func(p mutatedProject) []mutation {
+				if p.name != project.name {
+					return nil
+				}
+				return slices.DeleteFunc(chooseMutations(t, p, pattern), isExcused)
+			})
+		})
+	}
+}
+
+// tryMutations tries the mutations that choose returns for each project, on one new lab.
+func tryMutations(t *testing.T, limits []*deployLimit, choose func(mutatedProject) []mutation) {
+	projects := slices.DeleteFunc(listMutatedProjects(), func(p mutatedProject) bool { return len(choose(p)) == 0 })
 	if len(projects) == 0 {
-		t.Fatalf("no mutant's name matches %q", pattern)
+		t.Fatalf("no mutant's name matches %q", os.Getenv("SHOAL_MUTANTS"))
 	}
 
 	tl := newTestLab(t, 3)
 	tl.needSoftware()
 	tl.createSwarm(3, 3)
-	run := &mutationRun{edgeLab: tl.enableEdge(1), limits: readDeployLimits(t), counts: map[mutantVerdict]int{}}
+	run := &mutationRun{edgeLab: tl.enableEdge(1), limits: limits, counts: map[mutantVerdict]int{}}
 
 	var group sync.WaitGroup
 	defer group.Wait()
 
 	for _, p := range projects {
 		files := p.readFiles(t)
-		queue := run.queueDistinct(p, files, chooseMutations(t, p, pattern))
+		queue := run.queueDistinct(p, files, choose(p))
 		for range min(maxSites/len(projects), (len(queue)+sampleSize-1)/sampleSize) {
 			group.Go(func() { run.tryAll(p, files, queue) })
 		}
@@ -198,11 +238,6 @@ func TestMutations(t *testing.T) {
 
 	for _, verdict := range slices.Sorted(maps.Keys(run.counts)) {
 		t.Logf("%4d %s", run.counts[verdict], verdict)
-	}
-	for _, limit := range run.limits {
-		if pattern == "." && !limit.wasNeeded.Load() {
-			t.Errorf("%s lists `%s`, but no such mutant did harm: remove it", deployLimitsPage, limit.text)
-		}
 	}
 }
 
