@@ -7,6 +7,8 @@ FIRST   ?= 1000
 SEED    ?=
 RUN     ?=
 LABS    ?= 0
+SHARD   ?=
+LIMIT   ?= 45m
 VERSION ?= $(shell sh dist/version.sh)
 
 # Every directory of cmd/ but internal is a program that is built, installed and packaged. shoal-cloud comes only with
@@ -117,7 +119,7 @@ lab-heal: $(LAB) ## restore the link
 down: $(LAB) ## remove everything of the lab
 	@$(LAB) down
 
-##@ Test; all but the first three need root
+##@ Test; all but the first four need root
 
 quick: toolchain ## vet, and the tests that need no root or browser; cached
 	CGO_ENABLED=0 go vet -trimpath ./...
@@ -137,6 +139,9 @@ lint: toolchain $(WEB)/node_modules/.package-lock.json ## format, vet, staticche
 
 check: lint quick ## both
 
+long-status: ## which shards of test-long have passed on which commit, the latest run last
+	@verdicts=$$(ls -tr bin/test-long/*/verdict 2>/dev/null) && cat $$verdicts || echo "No shard has run in this clone."
+
 test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 	@$(CRUN) env $(TESTRUN) -speed test -labs $(LABS) -run '$(value RUN)'
 
@@ -155,10 +160,12 @@ FULL_SIZE += SHOAL_YEAR_DEPLOYS=$(DEPLOYS) SHOAL_YEAR_ROUNDS=$(ROUNDS) SHOAL_PAT
 FULL_SIZE += SHOAL_EVERY_PAIR=1 SHOAL_FAILOVERS=20 SHOAL_CHECKPOINT_FILES='5000 50000' SHOAL_NAPS=1000 SHOAL_GUESTBOOKS=50
 FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
+FULL_SIZE += SHOAL_WALK=all
 
-test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; RUN=TestChurn picks one
+test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
 	@mkdir -p bin/pictures
-	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)'
+	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)' \
+		-shard '$(SHARD)' -limit '$(LIMIT)'
 
 test-affected: ## the long tests that your changes can affect: SINCE=origin/main
 	@$(MAKE) --no-print-directory test-long SINCE='$(or $(SINCE),origin/main)'

@@ -1,5 +1,5 @@
 # The tests need Debian 12's packages and root, hence the container. Its /tmp is a volume, since overlayfs does not
-# work on itself. The weekly run takes the long tests.
+# work on itself. The weekly run takes the long tests, each shard on a machine of its own.
 name: CI
 
 on:
@@ -14,11 +14,33 @@ permissions:
   contents: read
 
 jobs:
-  test:
+  plan:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
+    outputs:
+      tests: ${{ steps.list.outputs.tests }}
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - id: list
+        run: |
+          tests=.ci/run
+          if [ "$GITHUB_EVENT_NAME" = schedule ]; then
+            tests=$(sed -n 's/^\[\(.*\)\].*/SHOAL_REQUIRE_LAB=1 make test-long SHARD=\1/p' test/shards.txt)
+          fi
+          echo "tests=$(echo "$tests" | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  test:
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        tests: ${{ fromJSON(needs.plan.outputs.tests) }}
+    runs-on: ubuntu-24.04
+    # A shard's 45 minutes begin after its machine has built everything, including the old releases.
+    timeout-minutes: ${{ github.event_name == 'schedule' && 180 || 90 }}
     env:
-      TESTS: ${{ github.event_name == 'schedule' && 'SHOAL_REQUIRE_LAB=1 make test-long' || '.ci/run' }}
+      TESTS: ${{ matrix.tests }}
     steps:
       - uses: actions/checkout@v6
         with:

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -60,6 +61,10 @@ func (jn *journal) has(j job, suffix string) bool {
 
 // replay counts the results of the jobs that have passed, and returns the other jobs.
 func (jn *journal) replay(c *counter, jobs []job) ([]job, error) {
+	if jn == nil {
+		return jobs, nil
+	}
+
 	var left []job
 	for _, j := range jobs {
 		if !jn.has(j, passedSuffix) {
@@ -113,28 +118,64 @@ func (jn *journal) record(ctx context.Context, j job, run func(events io.Writer)
 	return os.Rename(events.Name(), jn.path(j, suffix))
 }
 
-// formatVerdict returns the closing lines: whether all jobs have passed, and which of them had failed before.
-func (jn *journal) formatVerdict(jobs []job) string {
+// The states of a shard.
+const (
+	shardPassed     = "passed"
+	shardFailed     = "failed"
+	shardUnfinished = "unfinished"
+	shardNotRun     = "not run"
+)
+
+// judgeShard returns the state of the shard that has these jobs.
+func (jn *journal) judgeShard(jobs []job) string {
+	left := filter(jobs, func(j job) bool { return !jn.has(j, passedSuffix) })
+	hasLeft := func(suffix string) bool {
+		return slices.ContainsFunc(left, func(j job) bool { return jn.has(j, suffix) })
+	}
+
+	switch {
+	case len(left) == 0:
+		return shardPassed
+	case hasLeft(failedSuffix):
+		return shardFailed
+	case len(left) < len(jobs) || hasLeft(runningSuffix):
+		return shardUnfinished
+	}
+
+	return shardNotRun
+}
+
+// formatVerdict returns the closing lines: the state of each shard, and the jobs that passed only when repeated.
+func (jn *journal) formatVerdict(shards []string, jobs []job) string {
+	byState := map[string][]string{}
+	for _, shard := range shards {
+		state := jn.judgeShard(selectShard(jobs, shard))
+		byState[state] = append(byState[state], shard)
+	}
+
+	passed, color := len(byState[shardPassed]), "NOT green"
+	if passed == len(shards) {
+		color = "green"
+	}
+
 	var text strings.Builder
-	passed, failed := 0, 0
-	for _, j := range jobs {
-		switch {
-		case jn.has(j, passedSuffix):
-			passed++
-			if jn.has(j, failedSuffix) {
-				fmt.Fprintf(&text, "FLAKY  %s passed only when repeated: %s\n", j.name, jn.path(j, failedSuffix))
-			}
-		case jn.has(j, failedSuffix):
-			failed++
+	fmt.Fprintf(&text, "Commit %s is %s: %d of %d shards have passed.\n", jn.commit, color, passed, len(shards))
+	for _, state := range []string{shardPassed, shardFailed, shardUnfinished, shardNotRun} {
+		if len(byState[state]) > 0 {
+			fmt.Fprintf(&text, "  %s: %s\n", state, strings.Join(byState[state], " "))
 		}
 	}
 
-	if passed == len(jobs) {
-		fmt.Fprintf(&text, "Commit %s is green: all %d jobs have passed.\n", jn.commit, passed)
-		return text.String()
+	for _, j := range jobs {
+		if jn.has(j, passedSuffix) && jn.has(j, failedSuffix) {
+			fmt.Fprintf(&text, "FLAKY  %s passed only when repeated: %s\n", j.name, jn.path(j, failedSuffix))
+		}
 	}
 
-	fmt.Fprintf(&text, "Commit %s is NOT green: of %d jobs, %d failed and %d did not end. make test-long runs those.\n",
-		jn.commit, len(jobs), failed, len(jobs)-passed-failed)
 	return text.String()
+}
+
+// saveVerdict keeps the verdict for make long-status, which builds nothing and so cannot plan an earlier commit's jobs.
+func (jn *journal) saveVerdict(verdict string) error {
+	return os.WriteFile(filepath.Join(jn.dir(), "verdict"), []byte(verdict), 0o644)
 }

@@ -43,14 +43,17 @@ func passOneTest(events io.Writer) bool {
 
 func TestJournalResumes(t *testing.T) {
 	jn := commitAndOpen(t, t.TempDir())
-	jobs := []job{{name: "a/passes"}, {name: "lab:TestFails"}, {name: "stopped, no race"}}
+	shards := []string{"a", "b", "c"}
+	jobs := []job{
+		{name: "a/passes", shard: "a"}, {name: "lab:TestFails", shard: "b"}, {name: "stopped, no race", shard: "c"},
+	}
 	want := func(passed int, verdict string) {
 		t.Helper()
 		c := newCounter(io.Discard)
 		left, err := jn.replay(c, jobs)
 		check(t, err)
 
-		got := jn.formatVerdict(jobs)
+		got := jn.formatVerdict(shards, jobs)
 		if c.passed != passed || len(left) != len(jobs)-passed || !strings.Contains(got, verdict) {
 			t.Errorf("got %v, %d jobs left and %q; want %d passed and %q", c, len(left), got, passed, verdict)
 		}
@@ -64,7 +67,7 @@ func TestJournalResumes(t *testing.T) {
 		t.Errorf("a stopped job: got %v, want it canceled", err)
 	}
 
-	want(1, "NOT green: of 3 jobs, 1 failed and 1 did not end")
+	want(1, "NOT green: 1 of 3 shards have passed.\n  passed: a\n  failed: b\n  unfinished: c\n")
 
 	check(t, jn.record(t.Context(), jobs[1], passOneTest))
 	check(t, jn.record(t.Context(), jobs[2], passOneTest))
@@ -72,7 +75,7 @@ func TestJournalResumes(t *testing.T) {
 	want(3, "FLAKY  lab:TestFails")
 
 	jn = commitAndOpen(t, jn.root)
-	want(0, "NOT green: of 3 jobs, 0 failed and 3 did not end")
+	want(0, "NOT green: 0 of 3 shards have passed.\n  not run: a b c\n")
 }
 
 func TestJournalRefusesChangedFiles(t *testing.T) {

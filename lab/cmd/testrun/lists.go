@@ -36,17 +36,29 @@ func parseList(file, text string, packages []pkg) (testList, error) {
 		}
 
 		dir, name := fields[0], fields[1]
-		top, _, _ := strings.Cut(name, "/")
-		at := slices.IndexFunc(packages, func(p pkg) bool { return p.dir == dir })
+		p, err := findPackage(packages, dir, name, allTests, raceOnly)
 		switch {
-		case at >= 0 && name == allTests:
-			list[dir] = append(list[dir], packages[at].tests...)
-		case at >= 0 && (name == raceOnly || slices.Contains(packages[at].tests, top)):
-			list[dir] = append(list[dir], name)
+		case err != nil:
+			return nil, fmt.Errorf("%s:%d: %w", file, i+1, err)
+		case name == allTests:
+			list[dir] = append(list[dir], p.tests...)
 		default:
-			return nil, fmt.Errorf("%s:%d: %s has no test %s: correct or remove the line", file, i+1, dir, top)
+			list[dir] = append(list[dir], name)
 		}
 	}
 
 	return list, nil
+}
+
+// findPackage returns the package in dir. It fails unless name is a test of it, a subtest of one, or a keyword.
+func findPackage(packages []pkg, dir, name string, keywords ...string) (pkg, error) {
+	top, _, _ := strings.Cut(name, "/")
+	for _, p := range packages {
+		isKnown := slices.Contains(keywords, name) || slices.Contains(p.tests, top)
+		if p.dir == dir && isKnown {
+			return p, nil
+		}
+	}
+
+	return pkg{}, fmt.Errorf("%s has no test %s: correct or remove the line", dir, top)
 }

@@ -11,6 +11,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"shoal.dev/shoal/lab"
 )
@@ -28,18 +30,28 @@ const (
 	durationsFile = "bin/test-durations"
 )
 
+// options are the flags of the command.
+type options struct {
+	speed, pattern, base, shard string
+	labs                        uint
+	limit                       time.Duration
+}
+
 func main() {
-	speed := flag.String("speed", usual, "quick, test, test-ci or test-long")
-	pattern := flag.String("run", "", "run only the tests that match this `expression`, as in go test")
-	base := flag.String("since", "", "run only the tests that the changes since this `commit` can affect")
-	labs := flag.Uint("labs", 0, "run this `number` of labs at once, beside the other packages")
+	var o options
+	flag.StringVar(&o.speed, "speed", usual, "quick, test, test-ci or test-long")
+	flag.StringVar(&o.pattern, "run", "", "run only the tests that match this `expression`, as in go test")
+	flag.StringVar(&o.base, "since", "", "run only the tests that the changes since this `commit` can affect")
+	flag.StringVar(&o.shard, "shard", "", "run only the shard of the long tests with this `name`")
+	flag.DurationVar(&o.limit, "limit", 45*time.Minute, "stop each shard after this `time`")
+	flag.UintVar(&o.labs, "labs", 0, "run this `number` of labs at once, beside the other packages")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 
 	c := newCounter(os.Stdout)
-	if err := run(ctx, c, *speed, *pattern, *base, int(*labs)); err != nil {
+	if err := run(ctx, c, o); err != nil {
 		c.addFailure(testKey{pkg: "testrun"}, err.Error())
 	}
 
@@ -49,7 +61,7 @@ func main() {
 	}
 
 	c.listSlowest()
-	if *speed != quick { // which skips hundreds for the same reason
+	if o.speed != quick { // which skips hundreds for the same reason
 		c.listSkipped()
 	}
 
@@ -61,12 +73,16 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, c *counter, speed, pattern, base string, labsAtOnce int) error {
+func run(ctx context.Context, c *counter, o options) error {
+	speed, pattern, base := o.speed, o.pattern, o.base
+	isSharded := speed == thorough && pattern == "" && base == ""
 	switch {
 	case speed == quick:
 		return runQuick(ctx, c)
 	case speed != usual && speed != full && speed != thorough:
 		return fmt.Errorf("the speed is %s, %s, %s or %s, not %q", quick, usual, full, thorough, speed)
+	case o.shard != "" && !isSharded:
+		return errors.New("SHARD is for make test-long without RUN and SINCE: leave one of them out")
 	}
 
 	s, err := readSuite(ctx)
@@ -107,13 +123,13 @@ func run(ctx context.Context, c *counter, speed, pattern, base string, labsAtOnc
 		return fmt.Errorf("no test of make %s matches %q", speed, pattern)
 	}
 
-	r, err := newRunner(ctx, c, speed, labsAtOnce)
+	r, err := newRunner(ctx, c, speed, int(o.labs))
 	if err != nil {
 		return err
 	}
 
-	if speed == thorough && pattern == "" {
-		return r.resumeJobs(ctx, jobs)
+	if isSharded {
+		return r.runShards(ctx, s.shards, jobs, o)
 	}
 
 	return r.runJobs(ctx, jobs)
@@ -147,7 +163,18 @@ func readSuite(ctx context.Context) (suite, error) {
 		}
 	}
 
-	s.affected, err = readAffected(packages) // at every speed, so that the file cannot go stale
+	// These are read at every speed, so that they cannot go stale.
+	text, err := os.ReadFile(shardsFile)
+	if err != nil {
+		return suite{}, err
+	}
+
+	s.shards, err = parseShards(string(text), packages)
+	if err != nil {
+		return suite{}, err
+	}
+
+	s.affected, err = readAffected(packages)
 	return s, err
 }
 

@@ -29,6 +29,7 @@ type suite struct {
 	ci       testList
 	long     testList
 	alone    testList
+	shards   shardList
 	affected []affectedTests
 	race     bool // the race detector is available
 }
@@ -37,9 +38,11 @@ type suite struct {
 type job struct {
 	name      string
 	pkg       pkg
+	tests     []string // the top-level tests that it runs; none for a page
 	race      bool
 	alone     bool   // nothing else may run meanwhile
 	run, skip string // as the flags of go test
+	shard     string // only in a run of the long tests without a pattern
 }
 
 // program returns the path of the job's test program. It is kept, so that go test links it only after a change.
@@ -133,6 +136,7 @@ func planAlone(p pkg, tests []string, below string) []job {
 		jobs = append(jobs, job{
 			name:  p.dir + ":" + name,
 			pkg:   p,
+			tests: []string{name},
 			alone: true,
 			run:   matchAny([]string{name}, below),
 		})
@@ -144,15 +148,15 @@ func planAlone(p pkg, tests []string, below string) []job {
 // splitLab returns a job for each test of the lab and for each page. below selects among the tests' subtests.
 func splitLab(whole job, tests []string, below string, pages []string) []job {
 	var jobs []job
-	add := func(name, run string) {
+	add := func(name, run string, tests ...string) {
 		j := whole
-		j.name, j.run = j.pkg.dir+":"+name, run
+		j.name, j.run, j.tests = j.pkg.dir+":"+name, run, tests
 		jobs = append(jobs, j)
 	}
 
 	for _, name := range tests {
 		if name != pagesTest {
-			add(name, matchAny([]string{name}, below))
+			add(name, matchAny([]string{name}, below), name)
 			continue
 		}
 
@@ -168,10 +172,13 @@ func splitLab(whole job, tests []string, below string, pages []string) []job {
 func splitByRace(whole job, tests []string, below string) []job {
 	noRace := filter(tests, func(name string) bool { return slices.Contains(whole.pkg.noRace, name) })
 	if !whole.race || len(noRace) == 0 {
+		whole.tests = tests
 		return []job{whole}
 	}
 
+	whole.tests = filter(tests, func(name string) bool { return !slices.Contains(noRace, name) })
 	plain := whole
+	plain.tests = noRace
 	plain.name, plain.race, plain.run = whole.name+", no race", false, matchAny(noRace, below)
 	if len(noRace) == len(tests) {
 		return []job{plain}

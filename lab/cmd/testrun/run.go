@@ -12,6 +12,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -25,7 +26,7 @@ type runner struct {
 	timeout      string // of one job
 	labs, others int    // how many jobs of each kind run at once
 	journal      *journal
-	progress     jobProgress
+	progress     *jobProgress
 
 	// yieldToLabs keeps the race detector's load from the labs, which have deadlines. Beside other work on the machine
 	// it would starve the tests, so make test does without.
@@ -67,41 +68,13 @@ func newRunner(ctx context.Context, c *counter, speed string, labsAtOnce int) (*
 	return r, nil
 }
 
-// resumeJobs runs the jobs that have not yet passed on this commit, and gives the counter a verdict on it.
-func (r *runner) resumeJobs(ctx context.Context, jobs []job) error {
-	jn, err := openJournal(ctx, r.root)
-	if err != nil {
-		return err
-	}
-
-	if jn == nil {
-		r.counter.verdict = "The files are not those of a commit, so this run proves none and cannot be resumed.\n"
-		fmt.Print(r.counter.verdict)
-		return r.runJobs(ctx, jobs)
-	}
-
-	left, err := jn.replay(r.counter, jobs)
-	if err != nil {
-		return err
-	}
-
-	if passed := len(jobs) - len(left); passed > 0 {
-		fmt.Printf("These %d of %d jobs have passed before. To repeat them, remove %s.\n", passed, len(jobs), jn.dir())
-	}
-
-	r.journal = jn
-	err = r.runJobs(ctx, left)
-	r.counter.verdict = jn.formatVerdict(jobs)
-	return err
-}
-
 // runJobs builds the jobs' programs and runs them: the labs beside the other packages, then those that must be alone.
 func (r *runner) runJobs(ctx context.Context, jobs []job) error {
 	if err := r.buildPrograms(ctx, jobs); err != nil {
-		return fmt.Errorf("building the tests: %w", err)
+		return err
 	}
 
-	r.progress.total = len(jobs)
+	r.progress = &jobProgress{total: len(jobs)}
 	stop := showProgress(ctx, r.counter, r.progress.String)
 	defer stop()
 
@@ -120,6 +93,10 @@ func (r *runner) runJobs(ctx context.Context, jobs []job) error {
 }
 
 func (r *runner) buildPrograms(ctx context.Context, jobs []job) error {
+	if len(jobs) == 0 {
+		return nil
+	}
+
 	fmt.Println("Building the tests; the first time, that takes some minutes.")
 	began := time.Now()
 	stop := showProgress(ctx, r.counter, func() string { return describeBuild(jobs, began) })
@@ -130,7 +107,7 @@ func (r *runner) buildPrograms(ctx context.Context, jobs []job) error {
 		build := command(ctx, args...)
 		build.Stdout = os.Stdout
 		if err := build.Run(); err != nil {
-			return err
+			return fmt.Errorf("building the tests: %w", err)
 		}
 
 		cpu += build.ProcessState.UserTime() + build.ProcessState.SystemTime()
@@ -181,6 +158,13 @@ func (r *runner) newJobCommand(ctx context.Context, j job) *exec.Cmd {
 		"-test.run="+j.run, "-test.skip="+j.skip)...)
 	cmd.Dir = filepath.Join(r.root, j.pkg.dir)
 	cmd.Env = append(cmd.Env, "PWD="+cmd.Dir)
+
+	// test2json ignores an interrupt, so a shard's limit must reach the test program as Ctrl-C would: by its group.
+	if j.shard != "" {
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
+	}
+
 	return cmd
 }
 
