@@ -19,6 +19,7 @@ const (
 const (
 	labDir    = "lab"
 	twinDir   = "compat/twin"
+	clientDir = "cmd/shoal"
 	pagesTest = "TestPages"
 )
 
@@ -185,6 +186,13 @@ func splitByRace(whole job, tests []string, below string) []job {
 	}
 
 	return []job{whole, plain}
+}
+
+// putLongestFirst moves the client's jobs, with their simulations, to the front. Started late, they would end alone.
+func putLongestFirst(jobs []job) []job {
+	return slices.Concat(
+		filter(jobs, func(j job) bool { return j.pkg.dir == clientDir }),
+		filter(jobs, func(j job) bool { return j.pkg.dir != clientDir }))
 }
 
 // planBuilds returns the commands that make the jobs' programs, one for each of their directories.

@@ -18,6 +18,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// fewerGCs is the environment of the compiler and the linker, as FEWER_GCS in the Makefile.
+var fewerGCs = []string{"GOGC=300", "GOMEMLIMIT=6GiB"}
+
 // runner runs tests and counts their results.
 type runner struct {
 	counter      *counter
@@ -61,7 +64,10 @@ func newRunner(ctx context.Context, c *counter, speed string, labsAtOnce int) (*
 		others:      cores,
 		yieldToLabs: speed != usual,
 	}
-	if speed == thorough {
+	switch speed {
+	case full:
+		r.timeout = "50m" // the client's job has minutes of simulations, and yields to the labs
+	case thorough:
 		r.timeout = "3h"
 	}
 
@@ -69,8 +75,9 @@ func newRunner(ctx context.Context, c *counter, speed string, labsAtOnce int) (*
 }
 
 // runJobs builds the jobs' programs and runs them: the labs beside the other packages, then those that must be alone.
+// The labs mostly wait, so they start while the other programs are still being built.
 func (r *runner) runJobs(ctx context.Context, jobs []job) error {
-	if err := r.buildPrograms(ctx, jobs); err != nil {
+	if err := r.buildPrograms(ctx, filter(jobs, job.isLab)); err != nil {
 		return err
 	}
 
@@ -84,7 +91,12 @@ func (r *runner) runJobs(ctx context.Context, jobs []job) error {
 
 	g, shared := errgroup.WithContext(ctx)
 	g.Go(func() error { return r.runAll(shared, labs, r.labs) })
-	g.Go(func() error { return r.runAll(shared, others, r.others) })
+	g.Go(func() error {
+		if err := r.buildPrograms(shared, filter(jobs, func(j job) bool { return !j.isLab() })); err != nil {
+			return err
+		}
+		return r.runAll(shared, putLongestFirst(others), r.others)
+	})
 	if err := g.Wait(); err != nil {
 		return err
 	}
@@ -97,14 +109,19 @@ func (r *runner) buildPrograms(ctx context.Context, jobs []job) error {
 		return nil
 	}
 
-	fmt.Println("Building the tests; the first time, that takes some minutes.")
+	r.counter.printLine("Building tests; the first time, that takes some minutes.")
 	began := time.Now()
 	stop := showProgress(ctx, r.counter, func() string { return describeBuild(jobs, began) })
 	defer stop()
 
 	var cpu time.Duration
 	for _, args := range planBuilds(jobs) {
+		if r.yieldToLabs {
+			args = append([]string{"nice"}, args...)
+		}
+
 		build := command(ctx, args...)
+		build.Env = append(build.Env, fewerGCs...)
 		build.Stdout = os.Stdout
 		if err := build.Run(); err != nil {
 			return fmt.Errorf("building the tests: %w", err)
