@@ -47,13 +47,34 @@ TEST_NEEDS += openssl:openssl dbus-daemon:dbus-daemon mke2fs:e2fsprogs mkfs.btrf
 TEST_NEEDS += /usr/lib/python3/dist-packages/dbus:python3-dbus /usr/lib/python3/dist-packages/gi:python3-gi
 NEED = sh lab/install-missing.sh
 
-# The linker strips the debug information, so the compiler need not write it. All targets share this flag, and with it
-# the build cache.
-export GOFLAGS := -gcflags=all=-dwarf=false $(filter-out -gcflags=all=-dwarf=false,$(GOFLAGS))
+# The linker strips the debug information, so the compiler need not write it.
+OPTIMIZED = -gcflags=all=-dwarf=false
 
-GOBUILD = CGO_ENABLED=0 go build -trimpath -buildvcs=false
-# Long builds show their progress, and trade some memory for fewer garbage collections in the compiler.
-COUNTED = sh dist/progress.sh env GOGC=300
+# A development build saves the compiler's time: one thread for each package, and no inlining. INLINED has the libraries
+# in which tests and linters spend their time, and our packages whose tests of allocations need inlining.
+INLINED  = std golang.org/x/crypto/... github.com/klauspost/compress/... github.com/fxamacker/cbor/...
+INLINED += github.com/tidwall/btree golang.org/x/tools/... honnef.co/go/tools/...
+INLINED += $(addprefix shoal.dev/shoal/internal/,cluster cluster/store control edge/proxy)
+
+ONE_THREAD   = -c=1 -dwarf=false
+NO_INLINING  = '-gcflags=all=-l $(ONE_THREAD)'
+DEVELOPMENT  = $(NO_INLINING) $(foreach p,$(INLINED),'-gcflags=$p=$(ONE_THREAD)')
+# Go records only the last -gcflags in a program. By the -l in this one, make install knows a development build.
+DEVELOPMENT += '-gcflags=shoal.dev/shoal/cmd/...=-l $(ONE_THREAD)'
+
+# These goals share the development build, and with it the build cache. One other goal makes the whole run optimized, so
+# that "make test bench" measures no development build. For each package the last flag wins, also over an inherited one.
+DEVELOPMENT_GOALS  = quickstart console lab shell lab-% down quick lint check cross test test-ci test-tools ci-tools
+DEVELOPMENT_GOALS += images software clients docker-client
+export GOFLAGS := $(GOFLAGS) $(if $(filter-out $(DEVELOPMENT_GOALS),$(MAKECMDGOALS)),$(OPTIMIZED),$(DEVELOPMENT))
+
+# Compilers and linters trade some memory for fewer garbage collections. Shoal's daemon obeys these variables too, so
+# they must not reach a lab. lab/cmd/testrun has the same.
+FEWER_GCS = GOGC=300 GOMEMLIMIT=6GiB
+
+GOBUILD = $(FEWER_GCS) CGO_ENABLED=0 go build -trimpath -buildvcs=false
+# Long builds show their progress.
+COUNTED = sh dist/progress.sh env $(FEWER_GCS)
 LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
 	-X shoal.dev/shoal/internal/lib/release.commit=$(shell git rev-parse HEAD 2>/dev/null | cut -c1-8) \
 	-X shoal.dev/shoal/internal/lib/release.commitTime=$(shell TZ=UTC0 git log -1 --format=%cd --date=format-local:%FT%TZ 2>/dev/null)
@@ -122,7 +143,7 @@ down: $(LAB) ## remove everything of the lab
 ##@ Test; all but the first four need root
 
 quick: toolchain ## vet, and the tests that need no root or browser; cached
-	CGO_ENABLED=0 go vet -trimpath ./...
+	$(FEWER_GCS) CGO_ENABLED=0 go vet -trimpath ./...
 	@$(TESTRUN) -speed quick
 
 lint: export CGO_ENABLED = 0
@@ -131,11 +152,11 @@ lint: toolchain $(WEB)/node_modules/.package-lock.json ## format, vet, staticche
 	cd $(WEB) && npm run --silent lint
 	@unformatted=$$(gofmt -l $$(git ls-files -co --exclude-standard '*.go')); \
 	[ -z "$$unformatted" ] || { echo "Not formatted by gofmt:"; echo "$$unformatted"; exit 1; }
-	go vet ./...
-	go run $(STATICCHECK) ./...
-	go run $(REVIVE) -config .ci/revive.toml -exclude bin/... ./...
-	go run $(ACTIONLINT)
-	sh dist/vulncheck.sh || [ $$? = 75 ]
+	$(FEWER_GCS) go vet ./...
+	$(FEWER_GCS) go run $(STATICCHECK) ./...
+	$(FEWER_GCS) go run $(REVIVE) -config .ci/revive.toml -exclude bin/... ./...
+	$(FEWER_GCS) go run $(ACTIONLINT)
+	$(FEWER_GCS) sh dist/vulncheck.sh || [ $$? = 75 ]
 
 check: lint quick ## both
 
@@ -146,7 +167,7 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 	@$(CRUN) env $(TESTRUN) -speed test -labs $(LABS) -run '$(value RUN)'
 
 test-ci: ci-tools ## also the race detector, all foreign clients and the rarer paths
-	@$(CRUN) env $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
+	@$(CRUN) env SHOAL_WALK=share $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
 
 # The releases from which the long tests upgrade, as VERSION=COMMIT. 07d73c82, soon after 0.4.0, counts as one.
 RELEASES       = 0.1.0=e2472d3d 0.2.0=c7b18bf9 0.3.0=3f53b719 0.4.0=246dd6cd 07d73c82=07d73c82 0.5.0=60ca0bc9
@@ -295,7 +316,7 @@ screenshots: web-tools ## the console's pictures in docs/console
 
 ##@ Build
 
-build: toolchain ## the programs and the lab's, into bin/
+build: toolchain ## the programs and the lab's, optimized, into bin/
 	@mkdir -p bin
 	@echo "Building the programs into bin/; the first time, that compiles some 1,900 packages."
 	@$(COUNTED) $(GOBUILD) -v -ldflags '$(LDFLAGS)' -o bin/ $(MAIN_PACKAGES) ./lab/cmd/lab ./dist/pack
@@ -317,13 +338,16 @@ packages: toolchain ## .deb, .rpm and archives, into dist/out: TARGETS=linux/amd
 reproduce: toolchain ## build the packages twice, in two clones, and compare them
 	@sh dist/reproduce.sh
 
+cross: export GOFLAGS += $(NO_INLINING)
 cross: ## build and vet the client for macOS and Windows
-	@sh dist/cross.sh darwin/arm64 windows/amd64
+	@$(FEWER_GCS) sh dist/cross.sh darwin/arm64 windows/amd64
 
 install: ## programs, manuals and the systemd unit, onto this machine
 	@[ -x bin/shoald ] && [ -x bin/shoal-aws ] || { echo "Nothing to install yet: run make build first (as yourself, not as root)." >&2; exit 1; }
 	@[ ! -e $(DESTDIR)/usr/lib/systemd/system/shoal.service ] || { echo "Shoal is installed as a package. Upgrade that (make packages), or remove it" >&2; \
 		echo "first (apt remove shoal, dnf remove shoal), which keeps containers and data." >&2; exit 1; }
+	@[ -n "$$SHOAL_INSTALL_UNOPTIMIZED" ] || ! LC_ALL=C grep -aqs '^build.-gcflags=.*=-l ' $(PROGRAMS:%=bin/%) || { \
+		echo "bin/ has the unoptimized build of the quickstart and the tests: run make build first." >&2; exit 1; }
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/bin $(PROGRAMS:%=bin/%) $(wildcard $(CARRIED:%=bin/%))
 	[ ! -e bin/shoal-runc ] || install -D -m 0644 -t $(DESTDIR)$(PREFIX)/share/doc/shoal/licenses dist/licenses/*
 	umask 022 && bin/shoal manuals $(DESTDIR)$(PREFIX)/share
@@ -350,10 +374,12 @@ ci-tools: test-tools bin/docker bin/firewalld host-programs bin/nfpm bin/compose
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 
+# Benchmarks use these images, whichever goal has made them. So hello is optimized, like Go's library below it.
+bin/images/.made: HELLO = -gcflags=-dwarf=false
 bin/images/.made: lab/images/images.go $(wildcard lab/images/hello/*.go) /bin/busybox
 	@mkdir -p bin
-	@$(GOBUILD) -ldflags '-s -w -X main.version=1' -o bin/hello-1 ./lab/images/hello
-	@$(GOBUILD) -ldflags '-s -w -X main.version=2' -o bin/hello-2 ./lab/images/hello
+	@$(GOBUILD) $(HELLO) -ldflags '-s -w -X main.version=1' -o bin/hello-1 ./lab/images/hello
+	@$(GOBUILD) $(HELLO) -ldflags '-s -w -X main.version=2' -o bin/hello-2 ./lab/images/hello
 	@CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/lab images
 	@touch $@
 
@@ -412,7 +438,7 @@ bin/restic-rest-server:
 	@DEBIAN_SUITE=trixie sh dist/programs.sh packages $(notdir $(HOST)) $@ restic-rest-server
 
 bin/nfpm:
-	CGO_ENABLED=0 GOBIN='$(CURDIR)/bin' go install -trimpath -ldflags '-s -w' $(NFPM)
+	$(FEWER_GCS) CGO_ENABLED=0 GOBIN='$(CURDIR)/bin' go install -trimpath -ldflags '-s -w' $(NFPM)
 
 bin/cfn/node_modules:
 	npm install --prefix bin/cfn --ignore-scripts --no-audit --no-fund --no-package-lock \

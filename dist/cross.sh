@@ -11,7 +11,7 @@ echo "{\"Replace\": {$(git ls-files -co --exclude-standard '*_test.go' | sed 's/
 cross_go() {
 	command=$1
 	shift
-	GOGC=400 go "$command" -trimpath -buildvcs=false -gcflags='all=-N -l -dwarf=false' -overlay "$overlay" "$@"
+	go "$command" -trimpath -buildvcs=false -overlay "$overlay" "$@"
 }
 
 for target; do

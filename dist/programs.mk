@@ -10,10 +10,13 @@ CRUN_SOURCE = 1.21-1
 DEBIAN_SUITE = trixie
 
 CARRIED     = shoal-runc shoal-crun shoal-restic
-CARRY       = RUNC=$(RUNC) CRUN_SOURCE=$(CRUN_SOURCE) RESTIC=$(RESTIC) DEBIAN_SUITE=$(DEBIAN_SUITE) sh dist/programs.sh
 HOST        = linux/$(shell uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
 CROSS_DIRS  = $(subst /,_,$(filter-out $(HOST),$(filter linux/%,$(TARGETS))))
 CROSS_BUILT = $(foreach dir,$(CROSS_DIRS),$(CARRIED:%=bin/$(dir)/%))
+
+# They are optimized for the tests too, since a release takes the files that it finds.
+CARRY  = GOFLAGS="$$GOFLAGS $(OPTIMIZED)" $(FEWER_GCS)
+CARRY += RUNC=$(RUNC) CRUN_SOURCE=$(CRUN_SOURCE) RESTIC=$(RESTIC) DEBIAN_SUITE=$(DEBIAN_SUITE) sh dist/programs.sh
 
 ##@ Releases
 

@@ -124,13 +124,16 @@ func bootWithScript(ctx context.Context, l *lab.Lab, n int, script string) error
 	})
 }
 
+// allowUnoptimized lets `make install` take the programs that `make test` has built.
+const allowUnoptimized = "SHOAL_INSTALL_UNOPTIMIZED=1"
+
 // bootAll boots every machine from dist/cloud-init.yaml, each as a separate swarm.
 func (tl *testLab) bootAll() {
 	tl.t.Helper()
 	dir := tl.t.TempDir()
 	archive := filepath.Join(dir, "shoal.tar")
 	for _, args := range [][]string{
-		{"make", "-s", "install", "DESTDIR=" + filepath.Join(dir, "root")},
+		{"env", allowUnoptimized, "make", "-s", "install", "DESTDIR=" + filepath.Join(dir, "root")},
 		{"tar", "-cf", archive, "-C", filepath.Join(dir, "root"), "etc/systemd", "usr"},
 	} {
 		cmd := exec.CommandContext(tl.t.Context(), args[0], args[1:]...)

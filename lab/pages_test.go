@@ -168,7 +168,7 @@ func newPageSession(t *testing.T, l *lab.Lab) *pageSession {
 	t.Helper()
 	bin := filepath.Join(l.Root, "bin")
 	path := laptopDir(l) + ":" + bin + ":" + filepath.Join(bin, "clients") + ":" + os.Getenv("PATH")
-	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"))
+	env := append(os.Environ(), "PATH="+path, "DOCKER_CONFIG="+filepath.Join(l.Dir(), "client"), allowUnoptimized)
 	return &pageSession{lab: l, dir: newPageDir(t, l.Root), env: env}
 }
 

@@ -238,3 +238,18 @@ func TestOnlyAClient(t *testing.T) {
 		t.Errorf("it carries %v (%v)", carried, err)
 	}
 }
+
+func TestADevelopmentBuildIsNotPacked(t *testing.T) {
+	t.Chdir("../..")
+	p := newFakePacker(t)
+	p.fast = false
+
+	daemon := p.programPath(p.targets[1], "shoald")
+	must(t, os.Remove(daemon))
+	shell(t, t.TempDir(), "echo 'package main; func main() {}' >a.go; go build -gcflags=-l -o "+daemon+" a.go")
+
+	want := daemon + " is an unoptimized build"
+	if err := p.run(); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
+	}
+}

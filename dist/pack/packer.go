@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/lib/release"
+	"shoal.dev/shoal/internal/lib/release/devbuild"
 	"shoal.dev/shoal/internal/lib/release/publisher"
 )
 
@@ -52,6 +53,9 @@ func dataEntry(name, source string) entry    { return entry{name, source, 0o644}
 
 func (p *packer) run() error {
 	if err := p.checkSignable(); err != nil {
+		return err
+	}
+	if err := p.checkOptimized(); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(p.outDir, 0o755); err != nil {
@@ -215,6 +219,28 @@ func (p *packer) listPrograms(t target) ([]entry, error) {
 	}
 
 	return entries, nil
+}
+
+// checkOptimized returns an error if a program to be packed is a development build, unless the files are for a test.
+func (p *packer) checkOptimized() error {
+	if p.fast {
+		return nil
+	}
+
+	for _, t := range p.targets {
+		programs, err := p.listPrograms(t)
+		if err != nil {
+			return err
+		}
+
+		for _, program := range programs {
+			if err := devbuild.Refuse(program.source); err != nil {
+				return err
+			}
+		}
+	}
+
+	return nil
 }
 
 // programPath returns where the Makefile puts a program for t.

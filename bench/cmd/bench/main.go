@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/bench"
+	"shoal.dev/shoal/internal/lib/release/devbuild"
 	"shoal.dev/shoal/lab"
 )
 
@@ -61,6 +62,9 @@ func run(ctx context.Context) (err error) {
 		return err
 	}
 	if err := l.CheckBuilt(); err != nil {
+		return err
+	}
+	if err := devbuild.Refuse(filepath.Join(root, "bin", "shoald")); err != nil {
 		return err
 	}
 
@@ -153,6 +157,9 @@ func shoalSides(runtimes, bases []string) ([]bench.Side, error) {
 		}
 		if _, err := os.Stat(daemon); err != nil {
 			return nil, fmt.Errorf("-base: %w; name the bin directory of a clone after make build", err)
+		}
+		if err := devbuild.Refuse(daemon); err != nil {
+			return nil, fmt.Errorf("-base: %w", err)
 		}
 
 		sides = append(sides, bench.Side{Name: dir, Daemon: daemon})

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/bench"
+	"shoal.dev/shoal/internal/lib/release/devbuild"
 )
 
 func main() {
@@ -57,6 +58,10 @@ func run(ctx context.Context, o bench.EdgeOptions) error {
 	o.Bin = filepath.Join(root, "bin")
 	if o.Base != "" && !filepath.IsAbs(o.Base) {
 		o.Base = filepath.Join(root, o.Base)
+	}
+
+	if err := devbuild.Refuse(filepath.Join(o.Bin, "shoal-edge"), filepath.Join(o.Base, "shoal-edge")); err != nil {
+		return err
 	}
 
 	command := strings.Join(append([]string{"edge"}, os.Args[1:]...), " ")
