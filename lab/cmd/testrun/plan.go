@@ -57,6 +57,18 @@ func (j job) program() string {
 
 func (j job) isLab() bool { return j.pkg.dir == labDir || j.pkg.dir == twinDir }
 
+// computingDirs have packages whose tests mostly compute, and start no daemon, edge or shim that would inherit GOGC.
+var computingDirs = []string{
+	"cmd/shoal/internal", "internal/agent", "internal/api", "internal/cluster", "internal/control", "internal/monitor",
+	"test/sim",
+}
+
+// mayCollectLess reports whether the job may trade memory for fewer garbage collections.
+func (j job) mayCollectLess() bool {
+	contains := func(dir string) bool { return strings.HasPrefix(j.pkg.dir+"/", dir+"/") }
+	return !j.alone && slices.ContainsFunc(computingDirs, contains)
+}
+
 // planJobs returns the jobs for the tests that match run, as go test's flag of that name does.
 func (s suite) planJobs(speed, run string) ([]job, error) {
 	top, below, _ := strings.Cut(run, "/")

@@ -183,3 +183,20 @@ func TestParseList(t *testing.T) {
 		}
 	}
 }
+
+func TestMayCollectLess(t *testing.T) {
+	for dir, want := range map[string]bool{
+		"internal/control": true, "test/sim/swarm": true, "internal/controller": false, "compat": false, labDir: false,
+	} {
+		if got := (job{pkg: pkg{dir: dir}}).mayCollectLess(); got != want {
+			t.Errorf("%s: got %t, want %t", dir, got, want)
+		}
+	}
+}
+
+func TestPutLongestFirst(t *testing.T) {
+	got := putLongestFirst([]job{{name: "a"}, {name: "client", pkg: pkg{dir: clientDir}}, {name: "b"}})
+	if names := fmt.Sprintln(got[0].name, got[1].name, got[2].name); len(got) != 3 || names != "client a b\n" {
+		t.Errorf("got %v, want the client, a and b", got)
+	}
+}

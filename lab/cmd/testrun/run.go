@@ -175,6 +175,9 @@ func (r *runner) newJobCommand(ctx context.Context, j job) *exec.Cmd {
 		"-test.run="+j.run, "-test.skip="+j.skip)...)
 	cmd.Dir = filepath.Join(r.root, j.pkg.dir)
 	cmd.Env = append(cmd.Env, "PWD="+cmd.Dir)
+	if j.mayCollectLess() {
+		cmd.Env = append(cmd.Env, "GOGC=300")
+	}
 
 	// test2json ignores an interrupt, so a shard's limit must reach the test program as Ctrl-C would: by its group.
 	if j.shard != "" {
