@@ -98,10 +98,11 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 	defer cancel()
 
 	writes := &cluster.Writes{}
+	var writtenTargets []string
 	for _, m := range listDataMounts(r.currentTask()) {
 		mark := r.volumeMarks[m.Target]
 		if mark == nil { // also if an earlier daemon has started the container
-			writes.Volumes = append(writes.Volumes, m.Source)
+			writes.Volumes, writtenTargets = append(writes.Volumes, m.Source), append(writtenTargets, path.Clean(m.Target))
 			continue
 		}
 
@@ -110,7 +111,7 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 			r.log.Info("cannot scan a volume for changes", "volume", m.Source, "error", err)
 		}
 		if err != nil || len(files) > 0 {
-			writes.Volumes = append(writes.Volumes, m.Source)
+			writes.Volumes, writtenTargets = append(writes.Volumes, m.Source), append(writtenTargets, path.Clean(m.Target))
 		}
 
 		for _, file := range files[:min(len(files), cluster.MaxChangedFiles-len(writes.Files))] {
@@ -120,7 +121,7 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 
 	// Only the daemon that has started the container has seen all commands in it.
 	if contacts, err := r.agent.cfg.Engine.Contacts(ctx, r.containerID); err == nil && r.volumeMarks != nil {
-		writes.HasConnected = contacts.Opened > 0
+		writes.HasConnected = contacts.Opened > 0 || r.mayReachUnixSocket(ctx, writtenTargets)
 		mayHaveWorked := writes.HasConnected && r.socketHistory.mayHaveListened
 		writes.IsUnvisited = contacts.Accepted == 0 && !contacts.WasEntered && !mayHaveWorked
 	}

@@ -2,6 +2,9 @@ package agent_test
 
 import (
 	"context"
+	"os"
+	"path/filepath"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +63,69 @@ func TestACrashedWorkerThatHasListenedAndConnectedIsNotUnvisited(t *testing.T) {
 			f.waitForState("a", swarm.TaskStateFailed)
 			if got := f.task("a").Writes(); got == nil || !got.HasConnected || got.IsUnvisited != want {
 				t.Errorf("with the listener %q: got %+v, want IsUnvisited to be %t", sockets, got, want)
+			}
+		})
+	}
+}
+
+// mountingEngine has containers with the given mount.
+type mountingEngine struct {
+	*fakeEngine
+	point container.MountPoint
+}
+
+func (e mountingEngine) Inspect(ctx context.Context, name string) (*container.InspectResponse, error) {
+	info, err := e.fakeEngine.Inspect(ctx, name)
+	if err == nil {
+		info.Mounts = []container.MountPoint{e.point}
+	}
+	return info, err
+}
+
+func TestAMountedUnixSocketCountsAsAConnection(t *testing.T) {
+	dir := t.TempDir()
+	for _, folder := range []string{"run/redis", "config"} {
+		if err := os.MkdirAll(filepath.Join(dir, folder), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for name, kind := range map[string]uint32{"run/redis/redis.sock": syscall.S_IFSOCK, "config/a": syscall.S_IFREG} {
+		if err := syscall.Mknod(filepath.Join(dir, name), kind|0o600, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Symlink("run", filepath.Join(dir, "link")); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, c := range []struct {
+		name, source, target string
+		want                 bool
+	}{
+		{"the socket", "run/redis/redis.sock", "/redis.sock", true},
+		{"its folder", "run/redis", "/sockets", true},
+		{"the folder above", "run", "/run", true},
+		{"a link to that folder", "link", "/run", true},
+		{"a folder without a socket", "config", "/config", false},
+		{"a file", "config/a", "/a", false},
+		{"the task's own socket in its data", "run/redis", "/data", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, task := newReleaseFixture(t)
+			f.customEngine = mountingEngine{f.eng, container.MountPoint{
+				Type:        mount.TypeBind,
+				Source:      filepath.Join(dir, c.source),
+				Destination: c.target,
+			}}
+			f.sockets.Store("0.0.0.0:9100")
+			f.startAgent()
+			f.createTasks(task)
+			f.waitForState("a", swarm.TaskStateRunning)
+
+			f.eng.exit(containerName("a"), container.State{ExitCode: 1})
+			f.waitForState("a", swarm.TaskStateFailed)
+			if got := f.task("a").Writes(); got == nil || got.HasConnected != c.want || got.IsUnvisited == c.want {
+				t.Errorf("with a mount of %s: got %+v, want HasConnected to be %t, and IsUnvisited not", c.name, got, c.want)
 			}
 		})
 	}

@@ -20,7 +20,8 @@ type Writes struct {
 	// copied a file into it. It is false if the node cannot tell, and if the container has both listened and opened a
 	// connection, like a worker that has begun to take jobs. Version 0.6.0 does not check the latter.
 	IsUnvisited bool `json:",omitempty"`
-	// HasConnected means that the container has opened a TCP connection, over which it may have fetched work.
+	// HasConnected means that the container has opened a TCP connection or has a Unix socket in a mount, over which it
+	// may have fetched work. Version 0.6.0 does not look for the latter.
 	HasConnected bool `json:",omitempty"`
 	// HasExited means that its program has ended without being stopped by Shoal.
 	HasExited bool `json:",omitempty"`
