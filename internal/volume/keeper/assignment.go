@@ -147,6 +147,12 @@ func (a *assignment) work(ctx context.Context) {
 // reconcile makes the volume of that name on this node what the orders say, and reports the outcome.
 func (a *assignment) reconcile(ctx context.Context) error {
 	if err := a.oldData.putAside(ctx); err != nil {
+		// A folder that is a mount point cannot be put aside, so a move to this node would wait for ever.
+		if a.target != nil {
+			if diskErr := a.target.checkOwnDisk(); diskErr != nil {
+				a.failMove(ctx, diskErr)
+			}
+		}
 		return err
 	}
 

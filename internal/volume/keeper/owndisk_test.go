@@ -122,6 +122,24 @@ func TestAStaleVolumeThatCannotBeRenamedAdmitsNoContainer(t *testing.T) {
 	})
 }
 
+func TestAMoveBackToAVolumeThatCannotBeRenamedIsRefused(t *testing.T) {
+	s := newSwarm(t)
+	s.copyToB(time.Hour)
+	point, _ := s.a.mountDisk("db")
+	must(t, os.Mkdir(point+"/_data", 0o700))
+	s.move(s.b, cluster.SourceCopy)
+
+	// The node still reports the earlier epoch, which waitReport would not accept.
+	s.beginMove(s.a, cluster.SourceHome)
+	waitFor(t, "the move is refused because of "+point, func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		v := s.records["db"]
+		return v.Reports["a"].Move == v.Moving.ID && strings.Contains(v.Reports["a"].MoveErr, point)
+	})
+}
+
 func TestRemovingACopyErasesNoMountedDisk(t *testing.T) {
 	for _, below := range []string{"copy/_data", "checkpoints/c1", "other"} {
 		state := volumeState{dir: t.TempDir()}
