@@ -45,6 +45,13 @@ func TestNoRestoreTakesAVolumeOffItsDisk(t *testing.T) {
 	}
 }
 
+func TestARefusedRestoreSaysToKeepTheDisksFiles(t *testing.T) {
+	s := newSwarm(t)
+	s.a.mountDisk("db/_data")
+	s.beginMove(s.a, cluster.SourceEmpty)
+	s.a.wantRefusedMove("Keep the disk's files")
+}
+
 func TestALinkedVolumeIsRestoredOnlyIfItsDiskIsGone(t *testing.T) {
 	s := newSwarm(t)
 	link, disk := s.a.dir+"/db/_data", s.a.dir+"/disk"

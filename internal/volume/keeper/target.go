@@ -127,9 +127,15 @@ func (t *moveTarget) checkOwnDisk() error {
 		return nil
 	}
 
+	// After these steps, a restore sets aside only the folder that the disk has covered.
+	warning := " Keep the disk's files: the data that is then set aside does not have them."
+	if disk.IsWholeFolder {
+		warning = ""
+	}
+
 	if err := t.keeper.store.CheckReplaceable(t.orders.Name); err != nil {
-		return fmt.Errorf("%w. Stop what uses the volume, %s, and try again. Guide: shoal docs volumes",
-			err, t.keeper.store.DescribeDetaching(t.orders.Name, disk))
+		return fmt.Errorf("%w. Stop what uses the volume, %s, and try again.%s Guide: shoal docs volumes",
+			err, t.keeper.store.DescribeDetaching(t.orders.Name, disk), warning)
 	}
 	return nil
 }
