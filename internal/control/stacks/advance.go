@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -128,7 +129,7 @@ func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *
 		return true
 	case view.State() == cluster.RevisionLive:
 		d.recordChangedServices(stack)
-		o.State, o.WasLive, stack.Rollout = cluster.RevisionLive, true, nil
+		o.State, o.WasLive, o.Stayed, stack.Rollout = cluster.RevisionLive, true, nil, nil
 	default:
 		o.State = view.State()
 	}
@@ -325,7 +326,13 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 		}
 	}
 
-	r.Undo, o.Stayed = undo.Changes, undo.Stayed
+	// A service that has stayed after an earlier attempt of this revision is no change of this one, and still stays.
+	// Without the mark, its image would pass for a hotfix, and the next deploy would start the old one on its data.
+	stayedBefore := slices.DeleteFunc(slices.Clone(o.Stayed), func(name string) bool {
+		goesBack := slices.ContainsFunc(undo.Changes, func(c *cluster.ServiceChange) bool { return c.Name == name })
+		return goesBack || slices.Contains(undo.Stayed, name)
+	})
+	r.Undo, o.Stayed = undo.Changes, slices.Concat(stayedBefore, undo.Stayed)
 	if d.snapshot().ManagersSupport(cluster.Level6) {
 		o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
 	}

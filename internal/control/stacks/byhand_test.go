@@ -409,6 +409,24 @@ func TestDeployOfTheOldImageWarnsOfUpgradedData(t *testing.T) {
 	}
 }
 
+// If the retry forgot that the database has stayed, its image would pass for a hotfix, which the next deploy undoes.
+func TestRetryOfAFailedRevisionRemembersWhatHasStayed(t *testing.T) {
+	withStallingTasks(t, "the retry fails too", func(r stackRig) {
+		r.submit(safePart("db", 1, mounting("s_data")), safePart("web", 1))
+		for range 2 {
+			r.submit(safePart("db", 2, mounting("s_data")), safePart("web", 2, stalling))
+			r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
+			r.passWithoutScans()
+		}
+
+		r.want("s_db.1=2 s_web.1=1")
+		r.wantPending("")
+		if o := r.wantFailure("1=superseded 2=failed", ""); !slices.Equal(o.Stayed, []string{"s_db"}) {
+			r.Errorf("got %q as the services that have stayed, want s_db", o.Stayed)
+		}
+	})
+}
+
 func TestRotationAndRestartAreNoChangesByHand(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		s := stackOf(safePart("web", 1, readingKey))

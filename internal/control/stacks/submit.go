@@ -380,7 +380,7 @@ func (d draft) begin(
 	stack.LoopbackPorts = sub.LoopbackPorts
 
 	o := stack.Latest()
-	o.State, o.Reason, o.Service, o.WentBack, o.Stayed = cluster.RevisionRolling, "", "", false, nil
+	o.State, o.Reason, o.Service, o.WentBack = cluster.RevisionRolling, "", "", false
 	o.Migrated, o.KeptRestrictions, o.SetAside = nil, nil, nil
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
