@@ -383,13 +383,19 @@ func mayShareSlot(snap *store.Snapshot, a, b *cluster.Task) bool {
 		return holders == 2 // the tasks of a removed service are about to be stopped
 	}
 
-	allowed := func(c *swarm.UpdateConfig) bool { return c != nil && c.Order == swarm.UpdateOrderStartFirst }
-	if allowed(svc.Spec.UpdateConfig) || allowed(svc.Spec.RollbackConfig) {
-		return true
-	}
+	// The configuration may just have changed, and the planners may not have seen it yet.
+	return mayStartFirst(&svc.Spec) || svc.PreviousSpec == nil || mayStartFirst(svc.PreviousSpec)
+}
 
-	// The configuration has just changed, and the planners may not have seen it yet.
-	return svc.PreviousSpec == nil || allowed(svc.PreviousSpec.UpdateConfig) || allowed(svc.PreviousSpec.RollbackConfig)
+// mayStartFirst reports whether a spec asks for start-first, or has a route and leaves the order to Shoal.
+func mayStartFirst(spec *swarm.ServiceSpec) bool {
+	for _, c := range []*swarm.UpdateConfig{spec.UpdateConfig, spec.RollbackConfig} {
+		isDefault := c == nil || c.Order == ""
+		if (isDefault && spec.Labels["shoal.http"] != "") || (!isDefault && c.Order == swarm.UpdateOrderStartFirst) {
+			return true
+		}
+	}
+	return false
 }
 
 // checkServiceEvent checks a service's schedule and scaling, and traces changes of its update state.
