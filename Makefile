@@ -5,6 +5,7 @@ NODE    ?= 1
 DURATION ?= 1h
 FIRST   ?= 1000
 SEED    ?=
+SEEDS   ?= 500
 RUN     ?=
 LABS    ?= 0
 SHARD   ?=
@@ -273,15 +274,8 @@ year-events: prereqs build images
 soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
-# Each seed gets a process, because cobra keeps every command tree.
-soak-stacks: ## more seeds of the simulated releases: DURATION=1h FIRST=1000
-	CGO_ENABLED=0 go test -trimpath -buildvcs=false -c -o bin/stacks.test ./cmd/shoal
-	@rm -rf bin/stacks-failed && mkdir bin/stacks-failed
-	@timeout --foreground $(DURATION) sh -c 'for seed in $$(seq $(FIRST) $$(($(FIRST) + 100000))); do \
-		bin/stacks.test -test.timeout 10m -test.run RandomStacks -stacks.first $$seed -stacks.seeds 1 \
-			>bin/stacks.log 2>&1 || cp bin/stacks.log bin/stacks-failed/$$seed; \
-		echo "seed $$seed: $$(head -3 bin/stacks.log | tail -1)"; done'; [ $$? = 124 ]
-	@! find bin/stacks-failed -type f | grep .
+soak-stacks: ## more random histories of a stack: FIRST=1000 SEEDS=500
+	CGO_ENABLED=0 go test -trimpath ./cmd/shoal -run TestRandomHistories -timeout 0 -stacks.first=$(FIRST) -stacks.seeds=$(SEEDS)
 
 debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features, takeover or year
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap

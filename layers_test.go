@@ -106,7 +106,7 @@ var limits = []limit{
 	// Its upper level runs whole daemons as they are wired, on engines and kernels that are fakes.
 	{"test/sim/swarm", []string{"internal/cluster/...", "internal/control", "internal/engine", "internal/engine/fake",
 		"internal/network/fake", "internal/node", "internal/node/config", "test/sim",
-		"internal/control/privilege", "internal/control/roles",
+		"internal/control/privilege", "internal/control/roles", "internal/network", "test/need",
 		"internal/api/child", "internal/volume/homes", "internal/volume/restic", "internal/edge/proxy"}},
 
 	// shoald re-executes itself to mount network volumes, and to serve DNS.

@@ -57,7 +57,7 @@ const (
 		uninstall, swarm unlock, stack follow-child, debug, port-forward`
 	// These need machines, so the lab tries their dry runs.
 	machineCommands = `up, upgrade, takeover, cloud *, node reboot, backup prune, stack restore`
-	// These need running tasks behind the edge, so TestSiteStatesMeetEachEvent tries their dry runs.
+	// These need running tasks behind the edge, so testdata/histories/roles-and-sleep.txt tries their dry runs.
 	sleepCommands = `stack sleep, stack wake`
 )
 

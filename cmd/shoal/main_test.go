@@ -29,9 +29,15 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/monitor/doctor"
+	simulation "shoal.dev/shoal/test/sim/swarm"
 )
 
-func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"shoal": main}) }
+func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) != "shoal" { // scripts run this program as the client
+		simulation.EnterMountNamespace()
+	}
+	testscript.Main(m, map[string]func(){"shoal": main})
+}
 
 // TestShoal runs the scripts in testdata/shoal against the API of package apitest.
 func TestShoal(t *testing.T) { runScripts(t, "testdata/shoal", "shoal") }

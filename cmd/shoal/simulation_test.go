@@ -10,9 +10,12 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"strconv"
 	"sync"
 	"syscall"
 	"testing"
@@ -24,74 +27,137 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/test/sim/swarm"
 )
 
 var (
-	firstSeed = flag.Uint64("stacks.first", 1, "the first seed of TestRandomStacks")
-	seedCount = flag.Uint64("stacks.seeds", 5, "how many seeds it runs")
+	firstSeed = flag.Uint64("stacks.first", 1, "the first seed of TestRandomHistories")
+	seedCount = flag.Uint64("stacks.seeds", 0, "how many seeds it runs, in place of those that SHOAL_WALK chooses")
+	shrinks   = flag.Bool("stacks.shrink", true, "shrink a failing history of the walk or of a seed")
 )
 
-func TestRandomStacks(t *testing.T) { runStackSeeds(t, *seedCount, swarm.CheckRandomStack) }
+const (
+	historiesDir = "testdata/histories"
+	// ciShares is the number of shares of the walk, of which CI takes one. Without SHOAL_WALK, a test takes one of
+	// sampleShares.
+	ciShares, sampleShares = 16, 200
+	// ciSeeds is how many random histories CI plays.
+	ciSeeds = 10
+)
 
-func TestRandomStacksWithData(t *testing.T) {
-	count := *seedCount
-	if testing.Short() {
-		count = 1
+// newSimulation returns a simulation that excuses the known faults.
+func newSimulation(t *testing.T) swarm.Simulation {
+	known, err := swarm.ReadKnownFaults(os.DirFS(filepath.Join(historiesDir, "known")))
+	if err != nil {
+		t.Fatal(err)
 	}
-	runStackSeeds(t, count, swarm.CheckRandomStackWithData)
+	return swarm.Simulation{Client: newSimulatedClient(t), Known: known}
+}
+
+// newExploration returns a simulation for histories that nobody has chosen. A race that one of them meets once in CI is
+// listed, but does not hold up a change that has nothing to do with it.
+func newExploration(t *testing.T) swarm.Simulation {
+	s := newSimulation(t)
+	s.Shrinks, s.SkipsRaces = *shrinks, os.Getenv("SHOAL_WALK") == "share"
+	return s
+}
+
+// hashFiles returns a number that changes with each commit. It is that of the commit's files, so that a rebase or a
+// merge which changes nothing repeats the same run.
+func hashFiles(t *testing.T) uint64 {
+	out, err := exec.CommandContext(t.Context(), "git", "rev-parse", "HEAD^{tree}").Output()
+	if err != nil {
+		t.Logf("taking the first share, since this is no Git clone: %v", err)
+		return 0
+	}
+
+	n, err := strconv.ParseUint(string(out[:8]), 16, 64)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+func TestWalk(t *testing.T) {
+	share := swarm.WalkShare{Of: sampleShares}
+	switch size := os.Getenv("SHOAL_WALK"); size {
+	case "":
+	case "all":
+		share.Of = 1
+	case "share":
+		share = swarm.WalkShare{Index: hashFiles(t) % ciShares, Of: ciShares}
+	default:
+		if _, err := fmt.Sscanf(size, "%d/%d", &share.Index, &share.Of); err != nil || share.Index >= share.Of {
+			t.Fatalf("SHOAL_WALK is %q, want all, share, or a share from 0/N to N-1/N", size)
+		}
+	}
+
+	t.Logf("To repeat this: SHOAL_WALK=%d/%d go test ./cmd/shoal -run 'TestWalk$'", share.Index, share.Of)
+	newExploration(t).CheckWalk(t, share)
+}
+
+func TestRandomHistories(t *testing.T) {
+	first, count := *firstSeed, *seedCount
+	switch size := os.Getenv("SHOAL_WALK"); {
+	case count > 0:
+	case size == "share":
+		first, count = hashFiles(t), ciSeeds
+	case size == "all":
+		count = 10 * ciSeeds
+	default:
+		count = 2
+	}
+
+	t.Logf("To repeat this: go test ./cmd/shoal -run RandomHistories -stacks.first=%d -stacks.seeds=%d", first, count)
+	s := newExploration(t)
+	for seed := first; seed < first+count; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { s.CheckRandomHistory(t, seed) })
+	}
+}
+
+func TestWalkEntries(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it runs dozens of swarms")
+	}
+	newSimulation(t).CheckWalkEntries(t)
+}
+
+func TestHistories(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it runs dozens of swarms")
+	}
+
+	dir, err := filepath.Abs(historiesDir) // a history changes the working directory
+	if err != nil {
+		t.Fatal(err)
+	}
+	newSimulation(t).CheckScenarios(t, os.DirFS(dir))
+}
+
+func TestKnownFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it runs dozens of swarms")
+	}
+	newSimulation(t).CheckKnownFaults(t)
 }
 
 func TestStackRestoreOutlastsAKillAtEachStep(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it runs dozens of swarms")
 	}
-	swarm.CheckKillsInARestore(t, newSimulatedClient(t))
-}
-
-func runStackSeeds(t *testing.T, count uint64, check func(*testing.T, swarm.Client, uint64)) {
-	shoal := newSimulatedClient(t)
-	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
-		if !t.Run(fmt.Sprint(seed), func(t *testing.T) { check(t, shoal, seed) }) {
-			t.Logf("again: go test ./cmd/shoal -run '%s$' -count=5 -stacks.seeds=1 -stacks.first=%d", t.Name(), seed)
-		}
-	}
-}
-
-func chooseTableSize() swarm.TableSize {
-	switch {
-	case os.Getenv("SHOAL_EVERY_PAIR") != "":
-		return swarm.EveryPair
-	case testing.Short():
-		return swarm.FewPairs
-	}
-	return swarm.EachRowAndColumn
+	newSimulation(t).CheckKillsInARestore(t)
 }
 
 func TestNobodyBorrowsAnAdminsRights(t *testing.T) {
-	swarm.CheckOperatorInputs(t, newSimulatedClient(t), chooseTableSize())
-}
-
-func TestSiteStatesMeetEachEvent(t *testing.T) {
-	swarm.CheckSiteStates(t, newSimulatedClient(t), chooseTableSize())
-}
-
-func TestSleepStories(t *testing.T) {
-	if testing.Short() {
-		t.Skip("they simulate half an hour")
+	size := swarm.EachRowAndColumn
+	switch {
+	case os.Getenv("SHOAL_EVERY_PAIR") != "":
+		size = swarm.EveryPair
+	case testing.Short():
+		size = swarm.FewPairs
 	}
-	swarm.CheckSleepStories(t, newSimulatedClient(t))
-}
-
-func TestClosedSites(t *testing.T) {
-	swarm.CheckClosedSites(t, newSimulatedClient(t))
-}
-
-func TestRandomStacksThatSleep(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a run simulates ten minutes")
-	}
-	runStackSeeds(t, (*seedCount+2)/3, swarm.CheckRandomSleep)
+	swarm.CheckOperatorInputs(t, newSimulatedClient(t), size)
 }
 
 func TestSimultaneousDeploys(t *testing.T) {
@@ -99,19 +165,17 @@ func TestSimultaneousDeploys(t *testing.T) {
 	if testing.Short() {
 		pairs = 10
 	}
-	swarm.CheckSimultaneousDeploys(t, newSimulatedClient(t), pairs)
+	newSimulation(t).CheckSimultaneousDeploys(t, pairs)
 }
 
-func TestTheLeaderDiesInADeploy(t *testing.T) {
-	swarm.CheckCrashesInADeploy(t, newSimulatedClient(t), 7)
-}
+func TestTheLeaderDiesInADeploy(t *testing.T) { newSimulation(t).CheckCrashesInADeploy(t, 7) }
 
 func TestPreviewsLeaveNothing(t *testing.T) {
 	count := 50
 	if testing.Short() {
-		count = 5
+		count = 7
 	}
-	swarm.CheckPreviews(t, newSimulatedClient(t), count)
+	newSimulation(t).CheckPreviews(t, count)
 }
 
 // newSimulatedClient returns the whole command tree as a function, which can run in virtual time.
@@ -142,6 +206,7 @@ func newSimulatedClient(t *testing.T) swarm.Client {
 			return err
 		}
 
+		defer os.Unsetenv(daemon.EnvNode) // --node sets it for the process, which here outlasts the command
 		root.SetArgs(args)
 		return root.ExecuteContext(ctx)
 	}

@@ -3,12 +3,12 @@ package swarm
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/moby/moby/api/types/container"
 
@@ -63,16 +63,17 @@ func (e *hostEdge) Counts(context.Context) *usage.EdgeCounts { return e.Proxy.Co
 // PassPreviewConn implements [node.Edge]. A fake container opens no connection.
 func (e *hostEdge) PassPreviewConn(net.Conn, string, bool) error { return errors.ErrUnsupported }
 
-// dialTask connects to [runOptions.ServeTask] if a running container has the address.
+// dialTask connects to the running container that has the address, if [runOptions.AcceptRequests] lets it.
 func (e *hostEdge) dialTask(_ context.Context, addr netip.AddrPort) (net.Conn, error) {
-	h, c := e.world.findContainerAt(addr.Addr())
-	if h == nil {
-		return nil, fmt.Errorf("no container listens on %s", addr)
+	var handler http.Handler
+	if c, exists := e.world.findContainerAt(addr.Addr()); exists {
+		handler = e.world.opts.AcceptRequests(c, addr.Port())
+	}
+	if handler == nil {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
 
-	conn := httppipe.Dial(&http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		e.world.opts.ServeTask(h, c, w, r)
-	})})
+	conn := httppipe.Dial(&http.Server{Handler: handler})
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -91,8 +92,8 @@ func (e *hostEdge) close() {
 	}
 }
 
-// findContainerAt returns the running container that has an address in the routing mesh. The host is nil without one.
-func (w *world) findContainerAt(addr netip.Addr) (*host, container.Summary) {
+// findContainerAt returns the running container that has an address in the routing mesh.
+func (w *world) findContainerAt(addr netip.Addr) (_ container.Summary, exists bool) {
 	for _, h := range w.hosts {
 		for _, c := range h.runningTasks() {
 			h.mu.Lock()
@@ -100,11 +101,11 @@ func (w *world) findContainerAt(addr netip.Addr) (*host, container.Summary) {
 			h.mu.Unlock()
 
 			if got == addr {
-				return h, c
+				return c, true
 			}
 		}
 	}
-	return nil, container.Summary{}
+	return container.Summary{}, false
 }
 
 // currentEdge returns the host's edge, or nil while that takes no connections.

@@ -11,7 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"sync"
@@ -42,7 +41,7 @@ type host struct {
 	diskCopies int
 	engine     *enginefake.Engine // nil without power
 	kernel     *networkfake.Network
-	edge       *hostEdge // nil without power, or without runOptions.ServeTask
+	edge       *hostEdge // nil without power, or without runOptions.AcceptRequests
 	nodeID     string    // "" outside a swarm
 	proc       *process  // nil while the daemon is down
 	lastProc   *process  // the most recent process, running or not
@@ -88,7 +87,7 @@ func (proc *process) isDead() bool {
 func newHost(w *world, i int) *host {
 	h := &host{world: w, name: fmt.Sprintf("h%d", i), ip: fmt.Sprintf("10.1.0.%d", i)}
 	h.disk = filepath.Join(w.opts.Dir, h.name+"-0")
-	h.images = imageDisk{enginefake.New(), h}
+	h.images = imageDisk{enginefake.New(), h, new(sync.Map)}
 	h.powerOn()
 	return h
 }
@@ -104,7 +103,7 @@ func (h *host) powerOn() {
 	h.engine.StartTime = 20 * time.Millisecond
 	h.engine.Sandboxes = h.kernel
 	h.openVolumes()
-	if h.world.opts.ServeTask != nil {
+	if h.world.opts.AcceptRequests != nil {
 		h.edge = newHostEdge(h)
 	}
 	h.mu.Unlock()
@@ -167,11 +166,8 @@ func (h *host) start() {
 	if h.edge != nil {
 		machine.Edge = h.edge
 	}
-	if wrap := h.world.opts.WrapEngine; wrap != nil {
-		machine.Engine = wrap(machineEngine{h.engine})
-	}
-	if list, e := h.world.opts.ListSockets, (machineEngine{h.engine}); list != nil {
-		machine.ListSockets = func(pid int) ([]netip.AddrPort, error) { return list(e, pid) }
+	if equip := h.world.opts.Equip; equip != nil {
+		equip(h, &machine)
 	}
 
 	cfg := config.Config{DataRoot: h.disk, HistorySize: h.world.opts.HistorySize, DiskFull: 90}

@@ -1,7 +1,6 @@
 package swarm
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -47,17 +46,10 @@ func (e quotingEngine) Create(ctx context.Context, s engine.Spec) (string, []str
 	return e.Engine.Create(ctx, s)
 }
 
-// ImportFiles also puts the image where the hosts keep those of the swarm, which is apart from their engines.
 func (e quotingEngine) ImportFiles(ctx context.Context, r io.Reader, owner string) (string, error) {
 	archive, err := io.ReadAll(r)
 	if err != nil {
 		return "", err
 	}
-
-	for _, h := range e.team.world.hosts {
-		if _, err := h.images.ImportFiles(ctx, bytes.NewReader(archive), owner); err != nil {
-			return "", err
-		}
-	}
-	return e.Engine.ImportFiles(ctx, bytes.NewReader(archive), owner)
+	return e.team.world.importFiles(ctx, e.Engine, archive, owner)
 }

@@ -139,11 +139,11 @@ func runTeam(t *testing.T, client Client, input storedInput, action laterAction,
 		defer time.Sleep(time.Hour) // for what clients have left to expire
 
 		team.world = newWorld(1, 3, runOptions{
-			Dir:        dir,
-			Volumes:    true,
-			RunChild:   team.runGitChild,
-			WrapEngine: func(e machineEngine) node.Engine { return quotingEngine{e, team} },
-			Log:        slog.New(slog.NewTextHandler(team, nil)),
+			Dir:      dir,
+			Volumes:  true,
+			RunChild: team.runGitChild,
+			Equip:    func(_ *host, m *node.Machine) { m.Engine = quotingEngine{m.Engine, team} },
+			Log:      slog.New(slog.NewTextHandler(team, nil)),
 		})
 		defer team.world.close()
 

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// failoverDelay is the shortest --recover-after, and a reboot takes longer than that.
-	failoverDelay = 2 * time.Minute
-	rebootTime    = failoverDelay + 40*time.Second
+	// recoverAfter is the label shoal.recover-after of a volume that fails over. A reboot takes longer than that.
+	recoverAfter = 30 * time.Second
+	rebootTime   = recoverAfter + 40*time.Second
 )
 
 // InspectBoot implements httpapi.Power.
@@ -32,6 +32,9 @@ func (h *host) destroy() {
 	h.world.tracef("  %s is lost for good", h.name)
 	h.crash(true)
 
+	if err := unmountBelow(h.volumesDir()); err != nil {
+		h.world.failf("%v", err)
+	}
 	for _, dir := range []string{h.disk, h.volumesDir()} {
 		if err := os.RemoveAll(dir); err != nil {
 			h.world.failf("%v", err)

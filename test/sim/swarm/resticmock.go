@@ -147,6 +147,21 @@ func (m *resticMock) addSnapshotLocked(c resticCall) (summary []byte, err error)
 	return json.Marshal(mapping{"snapshot_id": s.ID, "total_bytes_processed": s.size()})
 }
 
+// listFilesNamed returns the contents of all files with a name, in all snapshots.
+func (m *resticMock) listFilesNamed(name string) (contents [][]byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, s := range m.snapshots {
+		for path, data := range s.files {
+			if filepath.Base(path) == name {
+				contents = append(contents, data)
+			}
+		}
+	}
+	return contents
+}
+
 func (s resticSnapshot) size() (bytes int) {
 	for _, data := range s.files {
 		bytes += len(data)

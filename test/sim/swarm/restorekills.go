@@ -12,55 +12,35 @@ import (
 
 // CheckKillsInARestore cuts the power of the leader or of the database's node at each step of `stack restore`, for a
 // running stack and for a deleted one. The command must succeed, at the latest when it is repeated.
-func CheckKillsInARestore(t *testing.T, client Client) {
-	app := plainApplication
-	app.HasDatabase, app.ProtectsData, app.Migration = true, true, byStep
+func (s Simulation) CheckKillsInARestore(t *testing.T) {
+	const history = `app three-managers hook uploads backups checkpoints
+		shoal deploy
+		back up
+		wait 15s # until the cluster state is saved too
+		remember
+		edit code deletes-rows
+		shoal deploy
+		%s
+		strike restore during %s %s
+		? shoal stack restore --yes --at=$BACKUP shop
+		repeat if failed
+		expect remembered
+		expect restored
+		shoal status shop`
 
-	for step, isAtStep := range listRestoreSteps(stackName) {
-		for _, victim := range []string{"leader", "node", "node briefly"} {
-			for _, isDeleted := range []bool{false, true} {
-				if isDeleted && step == "stopping" { // it has nothing to stop
+	for step := range listRestoreSteps(stackName) {
+		for _, victim := range []string{"leader 40s", "$DATA_NODE 40s", "$DATA_NODE 1s"} {
+			for _, before := range []string{"", "shoal compose down --volumes --yes"} {
+				if before != "" && step == "stopping" { // it has nothing to stop
 					continue
 				}
 
-				t.Run(fmt.Sprintf("%s/%s/deleted=%v", step, victim, isDeleted), func(t *testing.T) {
-					runStack(t, client, 1, app, func(u *stackUser) { u.restoreDespiteKill(isAtStep, victim, isDeleted) })
+				t.Run(fmt.Sprintf("%s/%s/deleted=%v", step, victim, before != ""), func(t *testing.T) {
+					s.check(t, parseHistory(fmt.Sprintf(history, before, step, victim)))
 				})
 			}
 		}
 	}
-}
-
-func (u *stackUser) restoreDespiteKill(isAtStep stateCheck, victim string, isDeleted bool) {
-	good := u.mustDeploy(u.folder)
-	at := u.backUp()
-	u.mustDeploy(u.edit(deletesRows))
-
-	h, outage := u.findMount(rowsPath).host, 40*time.Second
-	switch victim {
-	case "leader":
-		h = u.world.leader()
-	case "node briefly":
-		outage = time.Second
-	}
-	if isDeleted {
-		u.takeDown("--volumes")
-	}
-	if u.world.hasFailed() {
-		return
-	}
-
-	awaitReturn := u.world.strikeAt(isAtStep, h, outage)
-	restore := commandLine{args: []string{"stack", "restore", "--yes", at, stackName}, host: u.drawOtherHost(h)}
-	err := u.start(restore).wait()
-	awaitReturn()
-	if err != nil {
-		u.awaitCalm()
-		u.mustRun(restore.args...)
-	}
-
-	u.expectRestored(good)
-	u.checkCalmStack()
 }
 
 // stateCheck reports whether the cluster state has reached some point.

@@ -1,11 +1,8 @@
 package swarm
 
 import (
-	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"strings"
 )
@@ -13,121 +10,201 @@ import (
 // stackName is that of the simulated stack.
 const stackName = "shop"
 
+// feature is a property of the application or of its swarm. A history lists its features in a line that begins with
+// "app". Without any, one host runs the routed service "web", which keeps its rows in the service "db".
+type feature string
+
+// Where the data is.
 const (
-	// adminPort is web's second published port, which a user may close.
-	adminPort = 9090
-	// maxExtraReplicas is how many replicas a release may add to the application's.
-	maxExtraReplicas = 1
-	// noColor is the Compose file's default for the variable COLOR.
-	noColor = "none"
+	embeddedDatabase feature = "sqlite"            // web has the volume, and there is no db
+	externalDatabase feature = "external-database" // the stack has no data
+	dataOnHost       feature = "host-folder"       // in place of the volume
+	ownDisk          feature = "own-disk"          // mounted at the volume's _data
+	smallDisk        feature = "small-disk"        // with a busy file of 6 % of its size
+	logInVolume      feature = "log"               // each start appends a line
+	volumeReader     feature = "reader"            // another service mounts the volume read-only
+	uploads          feature = "uploads"           // the service "files" has a second volume
+	jobQueue         feature = "queue"             // worker1 takes jobs from a queue, and has a volume for the results
+	containerFiles   feature = "container-files"   // web keeps a file outside of any volume
 )
 
-// The ways in which an application migrates its database.
+// How new code arrives, if not as a new tag in the Compose file.
 const (
-	byStep    = "pre_start"
-	byService = "service_completed_successfully"
+	mountedCode     feature = "mounted-code"
+	tagVariable     feature = "tag-variable"     // a stored variable
+	versionVariable feature = "version-variable" // the image chooses its program by $VERSION
+	builtImage      feature = "build"
+	followedTag     feature = "follows-tag" // by a push, and not by a deploy
 )
 
-// application holds the features that a stack uses, in all of its releases.
-type application struct {
-	Migration     string // byStep, byService or ""
-	FailureAction string // "" for the default
-	Order         string
-	Schedule      string // of the job "report", if there is one
-	Replicas      int    // of web
+// The other services and settings.
+const (
+	migrationHook    feature = "hook"
+	migrationService feature = "migration-service"
+	twoWorkers       feature = "workers"
+	waitingWorkers   feature = "workers-wait" // for web, by depends_on
+	ownProxy         feature = "proxy"        // has the route, and passes requests to web
+	startScript      feature = "start-script" // web ignores SIGTERM
+	scheduledJob     feature = "schedule"
+	autoscaling      feature = "autoscale" // of worker1
+	twoReplicas      feature = "replicas"  // of web
+	startFirst       feature = "start-first"
+	stopFirst        feature = "stop-first"
+	pausesOnFailure  feature = "pause"
+	rollsBack        feature = "rollback"
+	canaries         feature = "canary"
+	sleeps           feature = "sleeps"
+	signIn           feature = "sign-in"
+	allowlist        feature = "allowlist"  // for web's ports
+	loopbackPort     feature = "loopback"   // the file .env binds the admin port to 127.0.0.1
+	productionFile   feature = "prod-file"  // compose.yaml is for development, and the user deploys with -f
+	swarmFile        feature = "swarm-file" // the user deploys with `stack deploy`
+)
 
-	DatabaseFailureAction string
+// How the data is protected, and the swarm's nodes.
+const (
+	backups             feature = "backups"
+	requiredCheckpoints feature = "checkpoints"
+	volumeReplica       feature = "volume-replica"
+	automaticFailover   feature = "failover"
+	threeNodes          feature = "three-nodes" // a manager that takes no tasks, and two workers
+	threeManagers       feature = "three-managers"
+)
 
-	HasCanary    bool
-	HasAllowlist bool // for web's ports
-	HasDatabase  bool // with a volume that it follows
-	Autoscales   bool // worker1 does
-	WorkersWait  bool // for web, by depends_on
-	FollowsTag   bool // new code comes by a push, and not by a deploy
-	IsSwarmFile  bool // it is deployed by `stack deploy`, whose services update side by side
-
-	// ProtectsData adds a service with uploads, and gives all volumes checkpoints and backups.
-	ProtectsData bool
-	HasReplicas  bool // of its volumes
-	FailsOver    bool // to such a replica, without a user
+var allFeatures = []feature{
+	embeddedDatabase, externalDatabase, dataOnHost, ownDisk, smallDisk, logInVolume, volumeReader, uploads, jobQueue,
+	containerFiles, mountedCode, tagVariable, versionVariable, builtImage, followedTag, migrationHook, migrationService,
+	twoWorkers, waitingWorkers, ownProxy, startScript, scheduledJob, autoscaling, twoReplicas, startFirst, stopFirst,
+	pausesOnFailure, rollsBack, canaries, sleeps, signIn, allowlist, loopbackPort, productionFile, swarmFile, backups,
+	requiredCheckpoints, volumeReplica, automaticFailover, threeNodes, threeManagers,
 }
 
-func drawApplication(rng *rand.Rand) application {
-	return application{
-		Migration:     drawOne(rng, byStep, byStep, byService, byService, ""),
-		FailureAction: drawOne(rng, "pause", "rollback", ""),
-		Order:         drawOne(rng, "stop-first", "start-first"),
-		Replicas:      1 + rng.IntN(3),
-		HasCanary:     rng.IntN(2) == 0,
-		HasDatabase:   rng.IntN(3) > 0,
-		Schedule:      drawOne(rng, "", "* * * * *", "0 3 * * *"),
-		Autoscales:    rng.IntN(2) == 0,
-		WorkersWait:   rng.IntN(2) == 0,
-		FollowsTag:    rng.IntN(4) == 0,
-		IsSwarmFile:   rng.IntN(6) == 0,
-		HasAllowlist:  rng.IntN(2) == 0,
+// conflicts lists, for a feature, those that the simulation cannot combine with it.
+var conflicts = map[feature][]feature{
+	embeddedDatabase: {migrationHook, migrationService, twoReplicas, startFirst, canaries, externalDatabase},
+	dataOnHost:       {backups, requiredCheckpoints, volumeReplica, automaticFailover, threeNodes, threeManagers},
+	ownDisk:          {threeNodes, threeManagers},
+	followedTag:      {mountedCode, tagVariable, versionVariable, builtImage},
+	swarmFile:        {mountedCode, tagVariable, builtImage, productionFile, loopbackPort, sleeps},
+	migrationHook:    {migrationService},
+	startFirst:       {stopFirst},
+	pausesOnFailure:  {rollsBack},
+	sleeps:           {loopbackPort, allowlist},
+	signIn:           {loopbackPort, allowlist},
+}
 
-		DatabaseFailureAction: drawOne(rng, "rollback", "rollback", ""),
+// application is a sorted set of features. It does not change during a history.
+type application []feature
+
+// parseApplication returns the application with the named features.
+func parseApplication(names []string) (application, error) {
+	var app application
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		if !slices.Contains(allFeatures, feature(name)) {
+			return nil, fmt.Errorf("there is no feature %q: see stackapp.go", name)
+		}
+		app = append(app, feature(name))
 	}
+
+	for _, f := range slices.Sorted(maps.Keys(conflicts)) {
+		if i := slices.IndexFunc(conflicts[f], app.has); app.has(f) && i >= 0 {
+			return nil, fmt.Errorf("the features %s and %s cannot be combined", f, conflicts[f][i])
+		}
+	}
+	return app, nil
 }
 
-func drawOne[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+func (a application) has(f feature) bool { return slices.Contains(a, f) }
 
-// trait is how a version of the application's code behaves.
+func (a application) hasAny(features ...feature) bool { return slices.ContainsFunc(features, a.has) }
+
+func (a application) hasDatabaseService() bool { return !a.hasAny(embeddedDatabase, externalDatabase) }
+
+func (a application) hasMigration() bool { return a.hasAny(migrationHook, migrationService) }
+
+// hasPorts reports whether web publishes ports. Shoal refuses them beside sleep, and beside the sign-in.
+func (a application) hasPorts() bool { return !a.hasAny(sleeps, signIn) }
+
+func (a application) countWorkers() int {
+	switch {
+	case a.hasAny(twoWorkers, waitingWorkers):
+		return 2
+	case a.hasAny(jobQueue, autoscaling):
+		return 1
+	}
+	return 0
+}
+
+func (a application) countReplicas() int {
+	if a.has(twoReplicas) {
+		return 2
+	}
+	return 1
+}
+
+// trait is how a version of the application's code, or of its database, behaves.
 type trait string
 
 const (
 	works              trait = "works"
-	migratesSlowly     trait = "migrates slowly"
-	deletesRows        trait = "deletes the rows" // in its migration, which succeeds
-	failsItsRuns       trait = "fails its scheduled runs"
-	failsMigration     trait = "fails its migration"
-	failsMigrationLate trait = "fails its migration late" // after the update's monitor period
-	crashesWeb         trait = "crashes in web"
-	crashesWorker      trait = "crashes in worker1"
+	startsSlowly       trait = "starts-slowly"
+	migratesSlowly     trait = "migrates-slowly"
+	deletesRows        trait = "deletes-rows" // in its migration, which succeeds
+	upgradesFiles      trait = "upgrades"     // so that no older version can read them
+	failsItsRuns       trait = "fails-runs"   // of the scheduled job
+	failsRequests      trait = "fails-requests"
+	failsMigration     trait = "fails-migration"
+	failsMigrationLate trait = "fails-migration-late" // after the update's monitor period
+	crashesAtStart     trait = "crashes"
+	crashesLate        trait = "crashes-late" // after it has served for a moment
+	upgradesAndCrashes trait = "upgrades-and-crashes"
+	crashesWorker      trait = "crashes-worker"       // after it has worked for a moment
+	crashesWorkerEarly trait = "crashes-worker-early" // after it has taken a job, and before it listens
+	usesWrongPort      trait = "wrong-port"
 )
 
-func (t trait) isSound() bool {
-	return t == works || t == migratesSlowly || t == failsItsRuns || t == deletesRows
+var allTraits = []trait{
+	works, startsSlowly, migratesSlowly, deletesRows, upgradesFiles, failsItsRuns, failsRequests, failsMigration,
+	failsMigrationLate, crashesAtStart, crashesLate, upgradesAndCrashes, crashesWorker, crashesWorkerEarly,
+	usesWrongPort,
 }
 
 func (t trait) breaksMigration() bool { return t == failsMigration || t == failsMigrationLate }
 
-func (t trait) crashes(service string) bool {
-	return t == crashesWeb && service == "web" || t == crashesWorker && service == "worker1"
+// breaks reports whether a service with such code can never stay ready.
+func (t trait) breaks(service string) bool {
+	switch t {
+	case crashesAtStart, crashesLate, upgradesAndCrashes, usesWrongPort:
+		return service == "web" || isDatabaseService(service)
+	case crashesWorker, crashesWorkerEarly:
+		return service == "worker1"
+	}
+	return false
 }
 
-// chooseScript returns what a container with such code does, in the words of the fake engine.
-func (t trait) chooseScript(c appContainer) string {
-	switch {
-	case c.isMigration:
-		special := map[trait]string{
-			migratesSlowly:     "sleep 20s",
-			failsMigration:     "sleep 500ms; exit 1",
-			failsMigrationLate: "sleep 8s; exit 1",
-		}
-		return cmp.Or(special[t], "sleep 2s")
-	case t.crashes(c.service), isBrokenDatabase(c.database), c.service == "report" && t == failsItsRuns:
-		return "sleep 1s; exit 1"
-	case c.service == "report":
-		return "sleep 1s"
-	}
-	return "sleep"
-}
+func isDatabaseService(name string) bool { return name == "db" || name == "pg" }
 
 // release is what the user's folder holds at one time.
 type release struct {
-	Serial   int // counts the edits; each of the application's containers has it as a label
-	Code     int // the version of the image
+	Serial   int // counts the edits; each container with the application's code has it as a label
+	Code     int // the version of that code
 	Workers  int
 	Port     int    // inside web's containers
 	Database string // its service's name
 	Volume   string // the database's
-	Tuning   int    // a setting of the database
 	IsTooBig bool   // no node has the memory for web
 
-	ExtraReplicas   int // of web
-	DatabaseVersion int // of its image
+	DatabaseVersion int
+	// Keys are the user's own edits of the Compose file, in order.
+	Keys []keyEdit
+	// EnvLines are the lines that the user has added to the file .env.
+	EnvLines []string
+}
+
+// keyEdit sets the value at a path of the Compose file, or deletes it if the value is nil.
+type keyEdit struct {
+	Path  string
+	Value any
 }
 
 // listServers returns the services that run the application's code all the time.
@@ -142,128 +219,18 @@ func (r release) listServers() []string {
 // mapping is a part of a Compose file.
 type mapping = map[string]any
 
-// writeCompose returns a release's Compose file. It reads a config from the file "page".
-func (a application) writeCompose(r release) ([]byte, error) {
-	services := map[string]mapping{}
-	for _, name := range r.listServers() {
-		services[name] = a.describeService(r)
-		if a.WorkersWait && name != "web" {
-			setKey(services[name], "depends_on/web/condition", "service_started")
-		}
-	}
-
-	a.completeWeb(services["web"], r)
-	if a.Autoscales {
-		setKey(services["worker1"], "deploy/labels/shoal.autoscale.max", "3")
-		setKey(services["worker1"], "deploy/labels/shoal.autoscale.cpu", "50") // a fake container is always busy
-		setKey(services["worker1"], "deploy/resources/reservations/cpus", "0.01")
-	}
-
-	if a.Schedule != "" {
-		services["report"] = a.describeService(r)
-		delete(services["report"]["deploy"].(mapping), "update_config")
-		setKey(services["report"], "deploy/mode", "replicated-job")
-		setKey(services["report"], "deploy/restart_policy/condition", "none")
-		setKey(services["report"], "deploy/labels/shoal.schedule", a.Schedule)
-	}
-
-	if a.Migration == byService {
-		services["migrate"] = a.describeService(r)
-		services["migrate"]["restart"] = "no"
-		setKey(services["web"], "depends_on/migrate/condition", byService)
-	}
-
-	if a.HasDatabase {
-		for _, name := range slices.Collect(maps.Keys(services)) {
-			setKey(services[name], "depends_on/"+r.Database+"/condition", "service_started")
-		}
-
-		services[r.Database] = a.describeDatabase(r)
-	}
-	if a.ProtectsData {
-		services["files"] = mapping{"image": "files:1", "volumes": []string{"uploads:" + uploadsPath}}
-	}
-
-	file := mapping{"services": services}
-	setKey(file, "volumes/"+r.Volume, a.describeVolume())
-	setKey(file, "volumes/uploads", a.describeVolume())
-	setKey(file, "secrets/password/external", true)
-	setKey(file, "configs/page/file", "./page")
-	return json.MarshalIndent(file, "", "  ")
-}
-
-func (a application) describeDatabase(r release) mapping {
-	s := mapping{"image": fmt.Sprint("database:", r.DatabaseVersion), "volumes": []string{r.Volume + ":" + rowsPath}}
-	setKey(s, "environment/TUNING", fmt.Sprint(r.Tuning))
-	if a.DatabaseFailureAction != "" {
-		setKey(s, "deploy/update_config/failure_action", a.DatabaseFailureAction)
-	}
-	return s
-}
-
-func (a application) describeVolume() mapping {
-	v := mapping{}
-	if a.ProtectsData {
-		setKey(v, "labels/shoal.checkpoint", "24h")
-		setKey(v, "labels/shoal.backup", "far")
-	}
-	if a.HasReplicas {
-		setKey(v, "labels/shoal.copies", "1")
-	}
-	if a.FailsOver {
-		setKey(v, "labels/shoal.recover-after", failoverDelay.String())
-	}
-	return v
-}
-
-// describeService returns what all services with the application's code have in common.
-func (a application) describeService(r release) mapping {
-	s := mapping{"image": fmt.Sprint("app:", r.Code), "secrets": []string{"password"}, "configs": []string{"page"}}
-	setKey(s, "labels/serial", fmt.Sprint(r.Serial))
-	setKey(s, "labels/color", "${COLOR:-"+noColor+"}")
-	setKey(s, "environment/TINT", "${COLOR:-"+noColor+"}")
-	setKey(s, "environment/MODE", "normal")
-	setKey(s, "deploy", mapping{})
-	if a.FailureAction != "" {
-		setKey(s, "deploy/update_config/failure_action", a.FailureAction)
-	}
-	if a.FollowsTag {
-		s["image"] = "app:latest"
-		setKey(s, "deploy/labels/shoal.image.check", "* * * * *")
-	}
-	return s
-}
-
-func (a application) completeWeb(web mapping, r release) {
-	web["ports"] = []string{fmt.Sprint("8080:", r.Port), fmt.Sprint(adminPort, ":", adminPort)}
-	setKey(web, "deploy/replicas", a.Replicas+r.ExtraReplicas)
-	setKey(web, "deploy/update_config/order", a.Order)
-
-	if a.Migration == byStep {
-		web[byStep] = []mapping{{"command": []string{"upgrade"}}}
-	}
-	if a.HasAllowlist {
-		setKey(web, "deploy/labels/shoal.publish.from", "10.0.0.0/8")
-	}
-	if a.HasCanary {
-		setKey(web, "deploy/labels/shoal.canary", "1")
-		setKey(web, "deploy/labels/shoal.canary.promote", "10s")
-	}
-	if r.IsTooBig {
-		setKey(web, "deploy/resources/reservations/memory", "100000G")
-	}
-}
-
-// setKey sets the value at a path such as "deploy/replicas".
+// setKey sets the value at a path such as "deploy/replicas", or deletes it if the value is nil.
 func setKey(m mapping, path string, value any) {
 	key, rest, isNested := strings.Cut(path, "/")
-	if !isNested {
+	switch {
+	case !isNested && value == nil:
+		delete(m, key)
+	case !isNested:
 		m[key] = value
-		return
-	}
-
-	if m[key] == nil {
+	case m[key] != nil || value != nil:
+		child, _ := m[key].(mapping)
 		m[key] = mapping{}
+		maps.Copy(m[key].(mapping), child) // the value of an edit belongs to all later releases
+		setKey(m[key].(mapping), rest, value)
 	}
-	setKey(m[key].(mapping), rest, value)
 }

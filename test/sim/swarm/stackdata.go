@@ -1,8 +1,9 @@
 package swarm
 
 import (
-	"context"
 	"fmt"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,19 +13,28 @@ import (
 	"time"
 )
 
-// The application has its database and its uploads at these paths. Both volumes have a file "rows", with a number for
-// each write. The database also has "schema", with each version of the code whose migration it has seen.
+// The application has its volumes at these paths. Each has a file "rows", with a number for each write. The database
+// also has "schema", with each version of the code whose migration it has seen, and "password".
 const (
 	rowsPath    = "/data"
 	uploadsPath = "/uploads"
+	resultsPath = "/results"
 )
 
-// appData is what the oracle knows of the application's data. It checks two rules:
-//
-//   - "Live" is never said while the schema is older than the code.
-//   - No confirmed row disappears unless a person has agreed to that.
+// findPathOfVolume returns where the application mounts a volume.
+func findPathOfVolume(name string) string {
+	if path := "/" + strings.TrimPrefix(name, stackName+"_"); path == uploadsPath || path == resultsPath {
+		return path
+	}
+	return rowsPath
+}
+
+// appData is what the oracle knows of the application's data.
 type appData struct {
 	ledgers map[string]*ledger // by path
+	lastRow int
+	// confirmed has the rows that some disk must have.
+	confirmed map[string]bool
 
 	// schema is what the database had when it last ran. A stack without a database has an external one, which is this.
 	schema []int
@@ -32,24 +42,43 @@ type appData struct {
 	pending []int
 	// mayBeOlder is set while the user has replaced the data without the code, which then restarts on it.
 	mayBeOlder bool
-	// mayDowngrade is set while the user goes back to an earlier revision; see checkFormatLocked.
+	// mayDowngrade is set while the user goes back to an earlier revision, and downgraded has the versions that have
+	// met newer files for that reason.
 	mayDowngrade bool
+	downgraded   map[int]bool
 	// hasDeleted has the versions whose migration has deleted the rows. Whoever releases one agrees to that only once.
 	hasDeleted map[int]bool
+	// hasWritten has the versions that have changed data, apart from a log.
+	hasWritten map[int]bool
+	// isDamaged means that a release has done something to the data that a person may want to take back.
+	isDamaged bool
 }
 
 func newAppData() appData {
-	return appData{ledgers: map[string]*ledger{rowsPath: {}, uploadsPath: {}}, hasDeleted: map[int]bool{}}
+	return appData{
+		ledgers:    map[string]*ledger{rowsPath: {}, uploadsPath: {}, resultsPath: {}},
+		confirmed:  map[string]bool{},
+		downgraded: map[int]bool{},
+		hasDeleted: map[int]bool{},
+		hasWritten: map[int]bool{},
+	}
 }
 
-// ledger has everything that the visitors were told of one path.
+// editData changes or reads what the oracle knows of the data.
+func (o *stackOracle) editData(edit func(*appData)) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	edit(&o.data)
+}
+
+// ledger has all that was confirmed of one path.
 type ledger struct {
 	history []rowsAtTime
 	// losses has what was found in place of the confirmed rows, and agreed the times to which the user has agreed to go
-	// back. Both are cleared after each step.
+	// back. Both are cleared once they have been compared.
 	losses []rowsAtTime
 	agreed []time.Time
-	// restored has the losses of earlier steps.
+	// restored has the earlier losses.
 	restored []rowsAtTime
 }
 
@@ -81,102 +110,78 @@ func (l *ledger) hadAround(at time.Time, rows string) bool {
 	})
 }
 
-// mountedVolume is a volume in a running container. It is zero if no such container runs.
-type mountedVolume struct {
-	host   *host
-	volume string
-	// visit notes a connection to the container.
-	visit func()
-}
-
-func (m mountedVolume) isWritable() bool {
-	return m.host != nil && m.host.currentEngine() != nil && !m.host.isFrozen(m.volume)
-}
-
-func (m mountedVolume) read(file string) string {
-	data, _ := os.ReadFile(filepath.Join(m.host.dataDir(m.volume), file)) // a new volume has no files
-	return string(data)
-}
-
-// write is a client's write, through a connection to the container.
-func (m mountedVolume) write(file, text string) {
-	m.visit()
-	m.writeFromInside(file, text)
-}
-
-func (m mountedVolume) writeFromInside(file, text string) {
-	if err := os.WriteFile(filepath.Join(m.host.dataDir(m.volume), file), []byte(text), 0o600); err != nil {
-		m.host.world.failf("a running task cannot write: %v", err)
-	}
-}
-
-// findMount returns the volume that production has at a path.
-func (o *stackOracle) findMount(path string) mountedVolume {
-	for _, h := range o.world.hosts {
-		for _, c := range h.runningTasks() {
-			for _, m := range c.Mounts {
-				if m.Destination == path && !o.parseContainer(c.Image, c.Labels).isOfPreview() {
-					return mountedVolume{h, m.Name, func() { o.visited.Store(c.ID, true) }}
-				}
-			}
-		}
-	}
-	return mountedVolume{}
-}
-
-// runVisitors adds a row and an upload every other second, until ctx is done.
-func (o *stackOracle) runVisitors(ctx context.Context) {
-	// A fake container cannot be frozen or killed in the middle of a write, so visitors come when nothing else happens.
-	time.Sleep(137 * time.Nanosecond)
-
-	for n := 1; ctx.Err() == nil; n++ {
-		o.mu.Lock()
-		if len(o.data.pending) > 0 {
-			o.updateSchemaLocked()
-		}
-		for path, l := range o.data.ledgers {
-			if m := o.findMount(path); m.isWritable() {
-				l.confirm(m, fmt.Sprintf("%s%d ", l.readRows(m), n))
-			}
-		}
-		o.mu.Unlock()
-
-		time.Sleep(2 * time.Second)
-	}
-}
-
 // readRows returns a volume's rows, and notes a loss if they are not the confirmed ones.
-func (l *ledger) readRows(m mountedVolume) string {
-	rows, want := m.read("rows"), l.rowsAt(time.Now())
+func (l *ledger) readRows(p *appProcess, path string) string {
+	rows, want := p.read(path, "rows"), l.rowsAt(time.Now())
 	if rows != want {
-		m.host.world.tracef("    %s on %s has %s, and not %s", m.volume, m.host.name, countRows(rows), countRows(want))
+		p.host.world.tracef("    %s on %s has %s, and not %s", path, p.host.name, countRows(rows), countRows(want))
 		l.losses = append(l.losses, rowsAtTime{rows, time.Now()})
+		l.history = append(l.history, rowsAtTime{rows, time.Now()})
 	}
 	return rows
 }
 
-func (l *ledger) confirm(m mountedVolume, rows string) {
-	m.write("rows", rows)
+func (l *ledger) writeRows(p *appProcess, path, rows string) {
+	p.write(path, "rows", rows)
 	l.history = append(l.history, rowsAtTime{rows, time.Now()})
 }
 
 func countRows(rows string) string { return fmt.Sprint(strings.Count(rows, " "), " rows") }
 
+// confirmRow has a process add a row to a path.
+func (o *stackOracle) confirmRow(p *appProcess, path string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	if len(o.data.pending) > 0 {
+		o.updateSchemaLocked()
+	}
+
+	o.data.lastRow++
+	l, row := o.data.ledgers[path], strconv.Itoa(o.data.lastRow)
+	l.writeRows(p, path, l.readRows(p, path)+row+" ")
+	o.data.confirmed[row], o.data.hasWritten[p.code] = true, true
+
+	if o.app.has(smallDisk) && path == rowsPath {
+		p.writeLargeFile()
+	}
+}
+
+// noteDamage notes that a process has upgraded the files of its volume.
+func (o *stackOracle) noteDamage(p *appProcess) {
+	o.editData(func(d *appData) {
+		if !p.isOfPreview() {
+			d.isDamaged, d.hasWritten[p.code] = true, true
+		}
+	})
+}
+
+// checkDowngrade checks that a person has asked for a program that has just started on the files of a newer one.
+func (o *stackOracle) checkDowngrade(p *appProcess, format int) {
+	o.editData(func(d *appData) {
+		d.downgraded[p.code] = d.downgraded[p.code] || d.mayDowngrade
+		if !d.downgraded[p.code] && !p.isOfPreview() {
+			o.reportf(ruleUpgradedData, "%s starts version %d on the files of version %d, unasked",
+				p.task, p.code, format)
+		}
+	})
+}
+
 // updateSchemaLocked reads the schema from the database's volume, and applies the migrations that have ended.
 func (o *stackOracle) updateSchemaLocked() {
 	d := &o.data
-	if !o.app.HasDatabase {
+	if o.app.has(externalDatabase) {
 		d.schema, d.pending = append(d.schema, d.pending...), nil
 		return
 	}
 
-	m := o.findMount(rowsPath)
-	if !m.isWritable() {
+	p := o.findWriter(rowsPath)
+	if p == nil {
 		return
 	}
 
 	d.schema = nil
-	for field := range strings.FieldsSeq(m.read("schema")) {
+	for field := range strings.FieldsSeq(p.read(rowsPath, "schema")) {
 		code, _ := strconv.Atoi(field) // a damaged file has no migration that any code needs
 		d.schema = append(d.schema, code)
 	}
@@ -187,29 +192,34 @@ func (o *stackOracle) updateSchemaLocked() {
 		}
 
 		d.schema = append(d.schema, code)
-		m.write("schema", fmt.Sprint(m.read("schema"), " ", code))
+		p.accepted.Add(1)
+		p.write(rowsPath, "schema", fmt.Sprint(p.read(rowsPath, "schema"), " ", code))
 		if o.traits[code] == deletesRows {
-			o.deleteRowsLocked(m, code)
+			o.deleteRowsLocked(p, code)
 		}
 	}
 	d.pending = nil
 }
 
-func (o *stackOracle) deleteRowsLocked(m mountedVolume, code int) {
-	l := o.data.ledgers[rowsPath]
-	if rows := l.readRows(m); o.data.hasDeleted[code] {
-		o.world.failf("the migration of code %d has run again unasked, and deleted %s", code, countRows(rows))
+func (o *stackOracle) deleteRowsLocked(p *appProcess, code int) {
+	d, l := &o.data, o.data.ledgers[rowsPath]
+	rows := l.readRows(p, rowsPath)
+	if d.hasDeleted[code] {
+		o.reportf(ruleWrites, "the migration of code %d has run again unasked, and deleted %s", code, countRows(rows))
 	}
 
-	o.data.hasDeleted[code] = true
-	l.confirm(m, "")
+	for row := range strings.FieldsSeq(rows) {
+		delete(d.confirmed, row)
+	}
+	d.hasDeleted[code], d.hasWritten[code], d.isDamaged = true, true, true
+	l.writeRows(p, rowsPath, "")
 }
 
 // lacksMigrationLocked reports whether the schema is older than a version of the code.
 func (o *stackOracle) lacksMigrationLocked(code int) bool {
 	o.updateSchemaLocked()
 	covers := func(migrated int) bool { return migrated >= code }
-	return o.app.Migration != "" && !slices.ContainsFunc(slices.Concat(o.data.schema, o.data.pending), covers)
+	return o.app.hasMigration() && !slices.ContainsFunc(slices.Concat(o.data.schema, o.data.pending), covers)
 }
 
 var (
@@ -220,18 +230,13 @@ var (
 
 // readOutput checks what a client prints. The user agrees to the times that a plan names, and to no others.
 func (o *stackOracle) readOutput(text string) {
-	if plan := goesBackTo.FindStringSubmatch(text); plan != nil {
-		path := rowsPath
-		if plan[1] == "uploads" {
-			path = uploadsPath
-		}
-
+	for _, plan := range goesBackTo.FindAllStringSubmatch(text, -1) {
 		// A run takes less than a day.
 		at := time.Now().Truncate(time.Second)
 		for at.Format(time.TimeOnly) != plan[2] && at.After(o.world.start) {
 			at = at.Add(-time.Second)
 		}
-		o.agreeToGoBack(path, at)
+		o.agreeToGoBack(findPathOfVolume(plan[1]), at)
 	}
 
 	if said := saysLive.FindString(text); said != "" {
@@ -241,70 +246,92 @@ func (o *stackOracle) readOutput(text string) {
 
 // checkSchema checks that the database has the migrations of the code that serves.
 func (o *stackOracle) checkSchema(said string) {
-	running := o.listRunning(func(c appContainer) bool { return c.service == "web" && !c.isMigration })
-
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, c := range running {
-		if !o.askedFor[c.code] && o.lacksMigrationLocked(c.code) {
-			o.world.failf("a client says %q while code %d runs on the migrations %v", said, c.code, o.data.schema)
+
+	for _, p := range o.listServers() {
+		if p.service == "web" && !o.askedFor[p.code] && o.lacksMigrationLocked(p.code) {
+			o.reportf(ruleRelease, "a client says %q while code %d runs on the migrations %v",
+				said, p.code, o.data.schema)
 		}
 	}
 }
 
-// agreeToGoBack lets a path have its rows of that time again, during this step. The zero time stands for no rows.
+// agreeToGoBack lets a path have its rows of that time again. The zero time stands for no rows.
 func (o *stackOracle) agreeToGoBack(path string, at time.Time) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-
-	l := o.data.ledgers[path]
-	l.agreed = append(l.agreed, at)
+	o.editData(func(d *appData) { d.ledgers[path].agreed = append(d.ledgers[path].agreed, at) })
 }
 
-func (o *stackOracle) allowOlderData(isAllowed bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.data.mayBeOlder = isAllowed
-}
-
-// checkWentBack checks that all paths have got their rows of an earlier time during this step.
-func (o *stackOracle) checkWentBack() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-
-	for path, l := range o.data.ledgers {
-		if len(l.losses) == 0 || l.losses[len(l.losses)-1].rows == "" {
-			o.world.failf("%s has not got its earlier rows back", path)
-		}
+// agreeToStartEmpty lets all paths start without rows.
+func (o *stackOracle) agreeToStartEmpty() {
+	for _, path := range []string{rowsPath, uploadsPath, resultsPath} {
+		o.agreeToGoBack(path, time.Time{})
 	}
 }
 
-// checkLosses checks that the user has agreed to each loss of rows since the last call.
-func (o *stackOracle) checkLosses() {
+// agreeToReplacedRows lets each path have rows again that another version of its data has replaced.
+func (o *stackOracle) agreeToReplacedRows() {
+	o.editData(func(d *appData) {
+		for _, l := range d.ledgers {
+			for _, loss := range slices.Concat(l.restored, l.losses) {
+				l.agreed = append(l.agreed, loss.at.Add(-1))
+			}
+			l.agreed = append(l.agreed, time.Now()) // no program may have seen the replacement yet
+		}
+	})
+}
+
+// checkLiveRows checks that the user has agreed to each loss of rows since the last call, and reports whether there
+// was one. An agreement lasts until a program has seen the data again.
+func (o *stackOracle) checkLiveRows() (hasGoneBack bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
 	for path, l := range o.data.ledgers {
+		p := o.findWriter(path)
+		if p != nil {
+			l.readRows(p, path)
+		}
+
 		for _, loss := range l.losses {
 			if !slices.ContainsFunc(l.agreed, func(at time.Time) bool { return l.hadAround(at, loss.rows) }) {
-				o.world.failf("at %.0fs, %s had %s instead of the confirmed %s, and nobody had agreed to that",
-					loss.at.Sub(o.world.start).Seconds(), path, countRows(loss.rows),
-					countRows(l.rowsAt(loss.at.Add(-1))))
+				o.reportf(ruleWrites, "%s has %s instead of the confirmed %s, and nobody has agreed to that",
+					path, countRows(loss.rows), countRows(l.rowsAt(loss.at.Add(-1))))
 			}
 		}
 
-		l.restored = append(l.restored, l.losses...)
-		l.losses, l.agreed = nil, nil
+		hasGoneBack = hasGoneBack || len(l.losses) > 0
+		l.restored, l.losses = append(l.restored, l.losses...), nil
+		if p != nil {
+			l.agreed = nil
+		}
 	}
+	return hasGoneBack
 }
 
-// findLastLoss returns when a path was last found with other rows during this step, or the zero time.
-func (o *stackOracle) findLastLoss(path string) time.Time {
+// takeVanishedRows returns the confirmed rows that are neither on a disk nor in a backup, and forgets them.
+func (o *stackOracle) takeVanishedRows(repositories *resticMock) []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	if losses := o.data.ledgers[path].losses; len(losses) > 0 {
-		return losses[len(losses)-1].at
+	vanished := maps.Clone(o.data.confirmed)
+	note := func(data []byte) {
+		for row := range strings.FieldsSeq(string(data)) {
+			delete(vanished, row)
+		}
 	}
-	return time.Time{}
+
+	for _, data := range repositories.listFilesNamed("rows") {
+		note(data)
+	}
+	_ = filepath.WalkDir(o.world.opts.Dir, func(path string, _ fs.DirEntry, _ error) error { // it returns no error
+		if filepath.Base(path) == "rows" {
+			data, _ := os.ReadFile(path) // an unreadable file has no rows
+			note(data)
+		}
+		return nil
+	})
+
+	maps.DeleteFunc(o.data.confirmed, func(row string, _ bool) bool { return vanished[row] })
+	return slices.Sorted(maps.Keys(vanished))
 }

@@ -1,62 +1,70 @@
 package swarm
 
 import (
+	"archive/tar"
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net/netip"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
+	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/opencontainers/go-digest"
 
-	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/node"
 )
 
-// version tells apart what the application's containers run. It is zero for the database.
-type version struct{ serial, code int }
+// This file gives each host the application's registry and builder, and lets its daemon see what the programs do.
 
-// appContainer is a container of the stack.
-type appContainer struct {
-	version
-	task        string
-	service     string // without the stack's name
-	color       string // the value of a variable
-	database    int    // the version of its program, if it is the database
-	isMigration bool
-	isCanary    bool
-}
-
-func (o *stackOracle) parseContainer(image string, labels map[string]string) appContainer {
-	c := appContainer{
-		task:    labels["com.docker.swarm.task.name"],
-		color:   labels["color"],
-		service: strings.TrimPrefix(labels["com.docker.swarm.service.name"], stackName+"_"),
-	}
-	if _, short, ok := strings.Cut(c.service, "_"); ok && c.isOfPreview() {
-		c.service = short
-	}
-	c.isMigration = c.service == "migrate" || strings.Contains(c.task, ".pre-start.")
-	c.serial, _ = strconv.Atoi(labels["serial"]) // the database has none
-	c.code, c.database = parseCode(image), parseDatabase(image)
-
-	task, ok := store.Get[*cluster.Task](o.world.snapshot(), labels["com.docker.swarm.task.id"])
-	c.isCanary = ok && task.IsCanary()
-	return c
-}
+// The simulation adds these labels to a container.
+const (
+	labelCode   = "simulation.code"
+	labelOneOff = "simulation.one-off"
+)
 
 // codesPerBuild separates the builds of one version of the code: the images 7 and 1000007 behave the same.
 const codesPerBuild = 1_000_000
 
-// parseCode returns the version of the code that an image's tag or digest names, or 0.
+// buildTime is how long each build takes.
+const buildTime = time.Second
+
+// equipMachine is the [runOptions.Equip] of a history. It watches the engine's containers until ctx is done.
+func (o *stackOracle) equipMachine(ctx context.Context, h *host, m *node.Machine) {
+	e := m.Engine.(machineEngine).Engine
+	if _, isWatched := o.watched.LoadOrStore(e, true); !isWatched {
+		events := e.Events(ctx)
+		go func() {
+			for event := range events {
+				o.followEvent(h, e, event)
+			}
+		}()
+	}
+
+	findProcess := func(pid int) *appProcess {
+		return o.findProcess(func(p *appProcess) bool { return p.engine == e && p.pid == pid })
+	}
+	m.Engine, m.Builder = appEngine{m.Engine, o}, appBuilder{host: h, oracle: o}
+	m.ListSockets = func(pid int) ([]netip.AddrPort, error) { return findProcess(pid).listSockets(), nil }
+	m.Listens = func(pid int) (bool, error) { return len(findProcess(pid).listSockets()) > 0, nil }
+	m.Accepts = func(context.Context, netip.AddrPort) bool { return false } // no port is open without a socket
+}
+
+// parseCode returns the version of the code, or of the database, that an image's tag or digest names, or 0.
 func parseCode(image string) int { return parseBuild(image) % codesPerBuild }
 
 func parseBuild(image string) int {
-	if !strings.Contains(image, "app") {
+	if !strings.Contains(image, "app") && !strings.Contains(image, "database") {
 		return 0
 	}
 
@@ -64,13 +72,33 @@ func parseBuild(image string) int {
 	return code
 }
 
-func (c appContainer) isDatabase() bool { return c.service == "db" || c.service == "pg" }
-func (c appContainer) isStorage() bool  { return c.isDatabase() || c.service == "files" }
-func (c appContainer) isServer() bool {
-	return !c.isStorage() && !c.isMigration && c.service != "report"
+// findCode returns the version of the program that a container would run.
+func (o *stackOracle) findCode(s engine.Spec) int {
+	images := []string{s.Config.Image}
+	for _, m := range s.HostConfig.Mounts {
+		images = append(images, m.Source)
+	}
+
+	for _, image := range images {
+		if code, isOurs := o.codeByDigest.Load(image[strings.LastIndex(image, "@")+1:]); isOurs {
+			return code.(int)
+		}
+	}
+
+	fromVariable, _ := strconv.Atoi(findVariable(s.Config.Env, "VERSION")) // few applications have it
+	return cmp.Or(parseCode(s.Config.Image), fromVariable)
 }
 
-// appEngine gives a host's engine the application's registry, and its images their behavior.
+func findVariable(env []string, name string) string {
+	for _, entry := range env {
+		if value, isIt := strings.CutPrefix(entry, name+"="); isIt {
+			return value
+		}
+	}
+	return ""
+}
+
+// appEngine gives a host's engine the application's registry, and its containers their scripts and connections.
 type appEngine struct {
 	node.Engine
 	oracle *stackOracle
@@ -84,13 +112,10 @@ func (e appEngine) Distribution(
 ) (*registry.DistributionInspect, error) {
 	code := parseBuild(ref)
 	if strings.HasSuffix(ref, "app:latest") {
-		code = e.oracle.latestCode()
+		code = int(e.oracle.taggedCode.Load())
 	}
 	if code > 0 {
 		ref = fmt.Sprintf("app@sha256:%064d", code)
-	}
-	if version := parseDatabase(ref); version > 0 {
-		ref = fmt.Sprintf("database@sha256:1%063d", version)
 	}
 	return e.Engine.Distribution(ctx, ref, auth)
 }
@@ -104,12 +129,19 @@ func (e appEngine) Resolve(ctx context.Context, ref string, auth *registry.AuthC
 }
 
 func (e appEngine) Create(ctx context.Context, s engine.Spec) (string, []string, error) {
-	c := e.oracle.parseContainer(s.Config.Image, s.Config.Labels)
 	s.Config = new(*s.Config)
-	s.Config.Cmd = []string{e.oracle.traitOf(c.code).chooseScript(c)}
+	s.Config.Labels = maps.Clone(s.Config.Labels)
+	s.Config.Labels[labelCode] = fmt.Sprint(e.oracle.findCode(s))
+	if slices.Contains(slices.Concat(s.Config.Entrypoint, s.Config.Cmd), "sleep") {
+		s.Config.Labels[labelOneOff] = "true"
+	}
 
-	if c.isScrub() {
+	c := e.oracle.parseContainer(s.Config.Labels)
+	switch {
+	case c.isScrub():
 		s.Config.Entrypoint, s.Config.Cmd = nil, s.Config.Entrypoint[2:]
+	case !c.isOneOff:
+		s.Config.Cmd = []string{e.oracle.chooseScript(c)}
 	}
 
 	files := map[string]string{}
@@ -121,25 +153,87 @@ func (e appEngine) Create(ctx context.Context, s engine.Spec) (string, []string,
 	return e.Engine.Create(ctx, s)
 }
 
-// Contacts counts a connection for a container through which a visitor has written.
+func (e appEngine) Start(ctx context.Context, name string) error {
+	if e.oracle.refusesStarts.Load() {
+		return errors.New("the program is missing")
+	}
+	return e.Engine.Start(ctx, name)
+}
+
+// Contacts counts the connections of the container's program.
 func (e appEngine) Contacts(ctx context.Context, name string) (engine.Contacts, error) {
 	contacts, err := e.Engine.Contacts(ctx, name)
-	if _, wasVisited := e.oracle.visited.Load(name); wasVisited {
-		contacts.Accepted++
+	if p := e.oracle.findProcess(func(p *appProcess) bool { return p.id == name }); p != nil {
+		contacts.Accepted, contacts.Opened = p.accepted.Load(), p.opened.Load()
 	}
 	return contacts, err
 }
 
-// listSockets lets the database listen from its start, so that its failed upgrades may go back with their data.
-func listSockets(e machineEngine, pid int) ([]netip.AddrPort, error) {
-	running, err := e.List(context.Background(), engine.ListOptions{})
-	for _, c := range running {
-		if parseDatabase(c.Image) == 0 {
-			continue
-		}
-		if info, err := e.Inspect(context.Background(), c.ID); err == nil && info.State.Pid == pid {
-			return []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:5432")}, nil
+// Measure lets containers be idle, since a fake container always uses a whole CPU.
+func (e appEngine) Measure(ctx context.Context, name string) (usage.Counters, error) {
+	counters, err := e.Engine.Measure(ctx, name)
+	if !e.oracle.isBusy.Load() {
+		counters[usage.CPUSeconds] = 0
+	}
+	return counters, err
+}
+
+// ImportFiles notes the version of the code in an uploaded folder.
+func (e appEngine) ImportFiles(ctx context.Context, r io.Reader, owner string) (string, error) {
+	archive, err := io.ReadAll(r)
+	if err != nil {
+		return "", err
+	}
+
+	id, err := e.oracle.world.importFiles(ctx, e.Engine, archive, owner)
+	files := tar.NewReader(bytes.NewReader(archive))
+	for header, readErr := files.Next(); err == nil && readErr == nil; header, readErr = files.Next() {
+		if filepath.Base(header.Name) == filepath.Base(codeFile) {
+			var code int
+			_, err = fmt.Fscan(files, &code)
+			e.oracle.codeByDigest.Store(id, code)
 		}
 	}
-	return nil, errors.Join(err, errors.ErrUnsupported)
+	return id, err
+}
+
+// appBuilder builds an image that has the version of the code in its context. It has no cache.
+type appBuilder struct {
+	engine.Builder // the simulation has no client that speaks to BuildKit
+	host           *host
+	oracle         *stackOracle
+}
+
+func (b appBuilder) Build(ctx context.Context, _ io.Reader, o engine.BuildOptions, _ io.Writer) (string, error) {
+	files, err := o.Capped.Context.List()
+	if err != nil {
+		return "", err
+	}
+
+	i := slices.IndexFunc(files, func(f engine.BuildFile) bool { return f.Path == filepath.Base(codeFile) })
+	if i < 0 {
+		return "", &engine.BuildError{Message: "the context has no code"}
+	}
+
+	var content bytes.Buffer
+	o.Capped.Context.Ask(i)
+	if err := o.Capped.Context.Receive(i, &content); err != nil {
+		return "", err
+	}
+
+	code, err := strconv.Atoi(content.String())
+	if err != nil {
+		return "", &engine.BuildError{Message: err.Error()}
+	}
+
+	time.Sleep(buildTime)
+	id, err := b.host.images.addBuiltImage(ctx, &content, o.Capped.Owner)
+	b.oracle.codeByDigest.Store(id, code)
+	return id, err
+}
+
+func (appBuilder) BuildCache(context.Context) ([]build.CacheRecord, error) { return nil, nil }
+
+func (appBuilder) PruneBuildCache(context.Context, engine.PruneBuildOptions) (*build.CachePruneReport, error) {
+	return &build.CachePruneReport{}, nil
 }

@@ -1,152 +1,216 @@
 package swarm
 
 import (
+	"context"
+	"errors"
 	"fmt"
-	"regexp"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
+	"testing"
 	"time"
+
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/node"
+	"shoal.dev/shoal/internal/volume/restic"
 )
 
-// These steps put an untidy history between the good deploy, the damage and the undo. The database keeps its password
-// in its volume, as a real one does. Three rules hold:
-//
-//   - After going back, the services have the password and the settings with which the data ran.
-//   - A command that the client advises leads to a state that has served.
-//   - No confirmed row disappears unless a person has agreed; see [appData].
-
-// advisedWayBack matches the way back that a failed deploy prints.
-var advisedWayBack = regexp.MustCompile(`(?m)^ +shoal (stack rollback --with-data .*)$`)
-
-// changePassword does what the manual says: it changes the password in the database, and then rotates the secret.
-func (u *stackUser) changePassword() {
-	u.sendPassword("secret", "rotate", "--detach")
-	if m := u.findMount(rowsPath); m.host != nil {
-		m.write("password", u.password)
-	}
-	u.awaitCalm()
+// stackHistory is an application, and what happens to it. Its text has a line "app FEATURE..." and one step on each
+// other line; cmd/shoal/testdata/histories/README.md lists the steps.
+type stackHistory struct {
+	features []string
+	steps    []string
 }
 
-func (u *stackUser) moveDatabase() {
-	if m := u.findMount(rowsPath); m.host != nil {
-		u.mustRun("volume", "move", m.volume, u.drawOtherHost(m.host).name)
-		u.awaitCalm()
-	}
-}
-
-// makeHistory does some of the things that keep a stack serving, but make it differ from its revision.
-func (u *stackUser) makeHistory() {
-	live := u.beginCommand().live
-	for _, event := range []func(){
-		u.changePassword,
-		u.moveDatabase,
-		func() { u.hotfixImage(live) },
-		func() { u.hotfixVariable(live) },
-	} {
-		if u.rng.IntN(2) == 0 && !u.world.hasFailed() {
-			event()
-			u.awaitCalm()
+// parseHistory reads the text of a history, and drops its comments and empty lines.
+func parseHistory(text string) (h stackHistory) {
+	for line := range strings.Lines(text) {
+		line, _, _ = strings.Cut(" "+line, " #")
+		switch words := strings.Fields(line); {
+		case len(words) == 0:
+		case words[0] == "app":
+			h.features = append(h.features, words[1:]...)
+		default:
+			h.steps = append(h.steps, strings.TrimSpace(line))
 		}
 	}
+	return h
 }
 
-// beginHistory deploys sound code, changes it by hand, and returns the revision's number and what runs then.
-func (u *stackUser) beginHistory() (revision int, ran stackFields) {
-	u.mustDeploy(u.edit(works))
-	u.changePassword()
-	u.makeHistory()
-
-	state := u.readState()
-	return state.latest.Number, state.live
+func (h stackHistory) String() string {
+	features := slices.Compact(slices.Sorted(slices.Values(h.features)))
+	app := strings.Join(append([]string{"app"}, features...), " ")
+	return strings.Join(append([]string{app}, h.steps...), "\n") + "\n"
 }
 
-// checkRestoredState checks that the stack serves with the data's password and with the settings that ran.
-func (u *stackUser) checkRestoredState(ran stackFields) {
-	u.awaitCalm()
-	u.mustRun("status", stackName)
-	if u.world.hasFailed() {
-		return
-	}
-
-	u.checkPassword(u.findMount(rowsPath).read("password"))
-	live := readLiveFields(u.world.snapshot())
-	for _, f := range listFields(ran, live) {
-		isSetting := f.path == pathImage || strings.HasPrefix(f.path, pathEnv)
-		if isSetting && (f.service == "web" || f.service == "worker1") && live[f] != ran[f] {
-			u.world.failf("after going back, %s has %s=%q, but the data ran with %q", f.service, f.path, live[f], ran[f])
-		}
-	}
+// playedHistory is the result of one run of a history.
+type playedHistory struct {
+	findings []finding
+	// steps counts those that were taken. A finding after which the oracle cannot judge any more ends the run.
+	steps int
+	trace []string
 }
 
-// goBackPerhapsOnFullDisks runs a restore. On full disks it may be refused, but must stop nothing that it cannot start.
-func (u *stackUser) goBackPerhapsOnFullDisks(args ...string) {
-	if u.rng.IntN(3) > 0 {
-		u.mustRun(args...)
-		return
-	}
+var errCannotMount = errors.New("a separate disk needs root")
 
-	before := u.observe()
-	u.nearlyFillDisks()
-	err := u.run(args...)
-
-	// The restored revision may have fewer services, so only a refusal must leave all of them.
-	after := u.observe()
-	hasLostService := err != nil && len(after.counts) < len(before.counts)
-	if hasLostService || len(u.listRunning(appContainer.isDatabase)) == 0 {
-		u.world.failf("a restore on full disks has ended with %v, and left only %s running", err, after)
-	}
-
-	u.setDiskUsage(0)
-	time.Sleep(65 * time.Second)
+// play runs a history in a new swarm. An error means that it cannot be run.
+func (h stackHistory) play(t *testing.T, client Client) (_ playedHistory, err error) {
+	app, err := parseApplication(h.features)
 	if err != nil {
-		u.mustRun(args...)
+		return playedHistory{}, err
+	}
+	if app.hasAny(ownDisk, smallDisk) && !canMount() {
+		return playedHistory{}, errCannotMount
+	}
+
+	steps, err := parseSteps(h.steps)
+	if err != nil {
+		return playedHistory{}, err
+	}
+
+	dir, remove := makeDiskDir(t)
+	defer remove()
+	defer func() { err = errors.Join(err, unmountBelow(dir)) }()
+
+	u := &stackUser{stackOracle: newStackOracle(app), client: client, rng: rand.New(rand.NewPCG(1, 1))}
+	u.repositories, u.memory = new(resticMock), newStackMemory()
+	defer restic.UseMock(u.repositories.run)()
+
+	var taken int
+	inBubble(t, func(t *testing.T) {
+		defer time.Sleep(time.Hour) // for what killed clients have left to expire
+
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		u.startHosts(ctx, dir)
+		defer u.world.close()
+
+		t.Chdir(u.setUp(ctx))
+		taken = u.takeSteps(steps)
+	})
+	return playedHistory{u.listFindings(), taken, u.world.trace}, nil
+}
+
+func (u *stackUser) startHosts(ctx context.Context, dir string) {
+	hosts := 1
+	if u.app.hasAny(threeNodes, threeManagers) {
+		hosts = 3
+	}
+
+	u.world = newWorld(1, hosts, runOptions{
+		Dir:            dir,
+		Volumes:        true,
+		StartsFirst:    true, // a routed service does by default
+		RunChild:       u.runGitChild,
+		AcceptRequests: u.acceptRequests,
+		MountDisks:     u.app.mountDisks,
+		Equip:          func(h *host, m *node.Machine) { u.equipMachine(ctx, h, m) },
+	})
+
+	u.world.mu.Lock()
+	defer u.world.mu.Unlock()
+
+	u.world.onCommit = func(snap *store.Snapshot) {
+		u.visitors.noteNap(snap)
+		u.strikeIfDue(snap)
+		u.checkAutoscalingLocked(snap)
 	}
 }
 
-// undoAfterHistory goes back past the damage and its hotfixes, and may then change its mind.
-func (u *stackUser) undoAfterHistory(serving) {
-	revision, ran := u.beginHistory()
-	u.releaseCode(deletesRows)
-	for range u.rng.IntN(4) {
-		u.releaseCode(works)
+// setUp makes the swarm and what the application needs of it, and returns the user's folder.
+func (u *stackUser) setUp(ctx context.Context) string {
+	u.visitors, u.exposure = newVisitors(u.world), newExposureWatch(u.world)
+
+	managers := 1
+	if u.app.has(threeManagers) {
+		managers = 3
 	}
-	u.makeHistory()
+	if err := errors.Join(u.world.createSwarm(managers), os.Mkdir(u.hostFolder(), 0o755)); err != nil {
+		u.reportf(ruleExpectation, "%v", err)
+	}
+	time.Sleep(time.Second) // until the agents have connected, and have said what they support
 
-	replaced := u.readState()
-	u.goBackPerhapsOnFullDisks("stack", "rollback", "--with-data", fmt.Sprint("--to=", revision), "--yes", stackName)
-	u.checkRestoredState(ran)
-	u.checkWentBack()
-
-	if u.rng.IntN(2) == 0 && replaced.isLive() {
-		// The plan dates the data by the order to stop, and visitors write until the tasks have ended.
-		for _, path := range []string{rowsPath, uploadsPath} {
-			u.agreeToGoBack(path, u.findLastLoss(path).Add(-time.Nanosecond))
+	u.password = firstPassword
+	u.mustRun("edge", "enable", "--email=ops@example.test", "--trusted-proxy="+proxyAddress.String())
+	u.mustRun("secret", "create", "--label=com.docker.stack.namespace="+stackName, "password",
+		u.writeFile("password", []byte(u.password)))
+	if u.app.has(threeNodes) && managers == 1 {
+		u.mustRun("node", "update", "--availability=pause", u.world.hosts[0].name)
+	}
+	if u.app.has(backups) {
+		u.mustRun("backup", "create", "far", filepath.Join(u.world.opts.Dir, "backups"))
+	}
+	if u.app.has(ownDisk) {
+		u.mustRun("volume", "create", "--label=com.docker.stack.namespace="+stackName, stackName+"_data")
+		if err := u.world.hosts[0].mountOwnDisk(); err != nil {
+			u.reportf(ruleExpectation, "mounting the disk: %v", err)
 		}
-		u.mustRun("stack", "rollback", "--with-data", "--undo", "--yes", stackName)
-		u.checkRestoredState(replaced.live)
 	}
-	u.deployFix()
+	if u.app.has(signIn) {
+		u.visitors.token, u.exposure.closed[siteHost] = u.createToken(asOperator), bySignIn
+	}
+
+	u.folder = release{Workers: u.app.countWorkers(), Port: defaultPort, Database: "db"}
+	u.folder.Volume, u.folder.DatabaseVersion = "data", u.addVersion(works)
+	u.setCode(u.addVersion(works))
+	u.taggedCode.Store(int64(u.folder.Code))
+	u.folder = u.addRelease(u.folder)
+
+	go u.visitors.run(ctx)
+	go u.exposure.run(ctx)
+	return u.writeFolder("")
 }
 
-// followAdvice has deploys fail, the first of them perhaps before anybody knows, and runs what the last one advises.
-func (u *stackUser) followAdvice(serving) {
-	if u.app.FollowsTag { // no client prints anything
-		return
+// takeSteps takes steps until the oracle cannot judge any more, and returns their number.
+func (u *stackUser) takeSteps(steps []step) (taken int) {
+	defer u.awaitClients()
+
+	for _, s := range steps {
+		if u.isVoid() {
+			return taken
+		}
+
+		u.world.tracef("step %d: %s", taken+1, s.text)
+		u.beginStep(taken)
+		u.takeStep(s)
+		taken++
 	}
 
-	_, ran := u.beginHistory()
-	if u.rng.IntN(2) == 0 {
-		first := u.startDeploy(u.edit(crashesWeb))
-		defer func() { <-first.done }()
-		u.pause()
+	if !u.isVoid() {
+		u.checkHistory()
 	}
+	return taken
+}
 
-	last := u.startDeploy(u.edit(u.drawFlaw()))
-	<-last.done
-	u.awaitCalm()
+// proxyAddress is where requests come from. It ends TLS for the sign-in, since the simulation has no certificates.
+var proxyAddress = netip.MustParseAddr("192.0.2.1")
 
-	if advice := advisedWayBack.FindStringSubmatch(last.output.String()); advice != nil {
-		u.mustRun(append(strings.Fields(advice[1]), "--yes")...)
-		u.checkRestoredState(ran)
+// shrink returns a history from which no single step or feature can be taken without losing the failure.
+func (h stackHistory) shrink(stillFails func(stackHistory) bool) stackHistory {
+	for hasShrunk := true; hasShrunk; {
+		hasShrunk = false
+		try := func(smaller stackHistory) {
+			if stillFails(smaller) {
+				h, hasShrunk = smaller, true
+			}
+		}
+
+		for i := len(h.steps) - 1; i >= 0; i-- {
+			try(stackHistory{h.features, slices.Delete(slices.Clone(h.steps), i, i+1)})
+		}
+		for i := len(h.features) - 1; i >= 0; i-- {
+			try(stackHistory{slices.Delete(slices.Clone(h.features), i, i+1), h.steps})
+		}
 	}
-	u.deployFix()
+	return h
+}
+
+// describe returns a finding with all that led to it: the application, the steps so far, and the message.
+func (h stackHistory) describe(f finding) string {
+	upToIt := stackHistory{h.features, h.steps[:min(f.step+1, len(h.steps))]}
+	return fmt.Sprintf("%s=> %s: %s", upToIt, f.rule, f.message)
 }

@@ -1,39 +1,43 @@
 package swarm
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/node"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// stackOracle judges a stack by the containers that the hosts run.
+// stackOracle knows the application's programs, and judges a stack by what they do.
 type stackOracle struct {
-	app   application
-	world *world
-	// watched has the engines as keys. It must not need mu, whose holder takes the locks of hosts.
-	watched sync.Map
+	findings
+	app application
+
+	watched      sync.Map // has the engines as keys
+	codeByDigest sync.Map // of built images and uploaded folders
+	taggedCode   atomic.Int64
+	processes    atomic.Pointer[[]*appProcess] // of the whole history, the newest last
+
+	// isBusy makes each container use a whole CPU, and refusesStarts makes the start of each fail.
+	isBusy, refusesStarts atomic.Bool
 
 	mu        sync.Mutex
-	traits    []trait           // by version of the code
+	traits    []trait           // by version of the code or of the database
 	releases  []release         // by serial
 	askedFor  map[int]bool      // code to which the user has rolled a service back by hand
 	untried   map[int]bool      // code that was written while no web ran with which canaries could be compared
 	passwords map[string]string // by task
 	wholeAt   map[int]time.Time // by serial: when all servers of a release were last seen to run it
-	starts    int               // of containers, but for scheduled runs
 	data      appData
-	visited   sync.Map // has the IDs of the containers through which a visitor has written
 }
 
 func newStackOracle(app application) *stackOracle {
-	return &stackOracle{
+	o := &stackOracle{
 		app:       app,
 		traits:    []trait{works},
 		releases:  []release{{}},
@@ -43,25 +47,13 @@ func newStackOracle(app application) *stackOracle {
 		passwords: map[string]string{},
 		wholeAt:   map[int]time.Time{},
 	}
+	o.processes.Store(new([]*appProcess))
+	return o
 }
 
-// adoptEngine watches an engine's containers until ctx is done, and returns the engine for a daemon to use.
-func (o *stackOracle) adoptEngine(ctx context.Context, e machineEngine) node.Engine {
-	if _, isWatched := o.watched.LoadOrStore(e.Engine, true); !isWatched {
-		events := e.Events(ctx)
-		go func() {
-			for event := range events {
-				o.checkEvent(event)
-			}
-		}()
-	}
-
-	return appEngine{e, o}
-}
-
-// pushCode adds a version of the code, which the tag "latest" then means, and returns its number.
-func (o *stackOracle) pushCode(t trait) int {
-	hasWeb := o.world != nil && o.observe().countContainers("web") > 0
+// addVersion adds a version of the code or of the database, and returns its number.
+func (o *stackOracle) addVersion(t trait) int {
+	hasWeb := o.observe().countContainers("web") > 0
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -71,26 +63,20 @@ func (o *stackOracle) pushCode(t trait) int {
 	return len(o.traits) - 1
 }
 
-func (o *stackOracle) latestCode() int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return len(o.traits) - 1
-}
-
 func (o *stackOracle) traitOf(code int) trait {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.traits[code]
 }
 
-// mendCode makes a version work from now on, as when its failure was the database's.
-func (o *stackOracle) mendCode(code int) {
+// fixCode makes a version work from now on, as when its failure was the database's.
+func (o *stackOracle) fixCode(code int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.traits[code] = works
 }
 
-// excuseCode lets a version run without its migration or its trial.
+// excuseCode lets a version run without its migration or its canary phase.
 func (o *stackOracle) excuseCode(code int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -107,101 +93,152 @@ func (o *stackOracle) addRelease(r release) release {
 	return r
 }
 
-func (o *stackOracle) countStarts() int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.starts
+// isSound reports whether a release can go live.
+func (o *stackOracle) isSound(r release) bool {
+	code := o.traitOf(r.Code)
+	breaksDatabase := o.app.hasDatabaseService() && o.traitOf(r.DatabaseVersion).breaks(r.Database)
+	breaksMigration := o.app.hasMigration() && code.breaksMigration()
+	return !r.IsTooBig && !breaksDatabase && !breaksMigration && !slices.ContainsFunc(r.listServers(), code.breaks)
 }
 
-// noteFiles checks that a new container has the config of its own release, and notes its secret.
-func (o *stackOracle) noteFiles(c appContainer, files map[string]string) {
-	if !c.isStorage() && !c.isScrub() && files["/page"] != fmt.Sprint(c.serial) {
-		o.world.failf("%s of release %d has the config of release %q", c.task, c.serial, files["/page"])
-	}
-
+func (o *stackOracle) addProcess(p *appProcess) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.passwords[c.task] = files["/run/secrets/password"]
-	if c.isOfPreview() && strings.HasPrefix(o.passwords[c.task], "password-") {
-		o.world.failf("%s has production's password", c.task)
-	}
+	o.processes.Store(new(append(slices.Clone(*o.processes.Load()), p)))
 }
 
-// checkPassword checks that all servers have this secret.
-func (o *stackOracle) checkPassword(want string) {
-	running := o.listRunning(appContainer.isServer)
+// listStarted returns all processes that there have been, in the order of their starts.
+func (o *stackOracle) listStarted() []*appProcess { return *o.processes.Load() }
 
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, c := range running {
-		if got := o.passwords[c.task]; want != "" && got != want {
-			o.world.failf("%s has the password %q, want %q", c.task, got, want)
+// findProcess returns the newest process that matches, running or not, or nil.
+func (o *stackOracle) findProcess(matches func(*appProcess) bool) *appProcess {
+	for _, p := range slices.Backward(o.listStarted()) {
+		if matches(p) {
+			return p
 		}
 	}
+	return nil
 }
 
-func (o *stackOracle) checkEvent(e engine.Event) {
-	if e.Type != "container" || e.Action != "start" && e.Action != "die" {
-		return
-	}
-
-	c := o.parseContainer(e.Attributes["image"], e.Attributes)
-	o.world.tracef("    container %s %s %+v %s", e.Action, c.task, c.version, e.Attributes["exitCode"])
-	if c.isOfPreview() {
-		return
-	}
-	if list := o.listRunning(appContainer.isDatabase); len(list) > 1 {
-		o.world.failf("two databases write at once: %+v", list)
-	}
-	if list := o.listRunning(func(c appContainer) bool { return c.isMigration }); len(list) > 1 {
-		o.world.failf("two migrations run at once: %+v", list)
-	}
-
-	o.observe()
-
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	switch {
-	case e.Action == "start":
-		o.checkStartLocked(c)
-	case c.isMigration && e.Attributes["exitCode"] == "0":
-		o.data.pending = append(o.data.pending, c.code)
-		o.updateSchemaLocked()
-	}
-}
-
-// checkStartLocked checks that new code starts only after its migration and its trial.
-func (o *stackOracle) checkStartLocked(c appContainer) {
-	if c.service != "report" {
-		o.starts++
-	}
-	if c.isDatabase() {
-		o.checkFormatLocked(c)
-	}
-	if c.isStorage() || c.isMigration || o.askedFor[c.code] || o.app.IsSwarmFile && c.service != "web" {
-		return
-	}
-
-	if o.lacksMigrationLocked(c.code) && !o.data.mayBeOlder {
-		o.world.failf("%s starts with code %d, but the database has the migrations %v", c.task, c.code, o.data.schema)
-	}
-	if o.app.HasCanary && !c.isCanary && o.traits[c.code] == crashesWeb && !o.untried[c.code] {
-		o.world.failf("%s starts with code %d, whose canaries crash", c.task, c.code)
-	}
-}
-
-func (o *stackOracle) listRunning(keep func(appContainer) bool) (list []appContainer) {
-	for _, h := range o.world.hosts {
-		for _, summary := range h.runningTasks() {
-			if c := o.parseContainer(summary.Image, summary.Labels); keep(c) && !c.isOfPreview() {
-				list = append(list, c)
-			}
+// listRunning returns production's running processes that match.
+func (o *stackOracle) listRunning(matches func(*appProcess) bool) (list []*appProcess) {
+	for _, p := range o.listStarted() {
+		if p.isAlive() && !p.isOfPreview() && matches(p) {
+			list = append(list, p)
 		}
 	}
 	return list
 }
 
-// serving is what a stack's servers run at one time. Containers that are about to crash do not count.
+func (o *stackOracle) listServers() []*appProcess {
+	return o.listRunning(func(p *appProcess) bool { return p.isServer() })
+}
+
+// findWriter returns the newest of production's processes that can write to a path, or nil.
+func (o *stackOracle) findWriter(path string) *appProcess {
+	return o.findProcess(func(p *appProcess) bool { return !p.isOfPreview() && p.canWrite(path) })
+}
+
+// noteFiles checks that a new container has the config of its own release, and notes its secret.
+func (o *stackOracle) noteFiles(c appContainer, files map[string]string) {
+	if c.serial > 0 && files["/page"] != fmt.Sprint(c.serial) {
+		o.reportf(ruleRelease, "%s of release %d has the config of release %q", c.task, c.serial, files["/page"])
+	}
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	o.passwords[c.task] = files["/run/secrets/password"]
+	if c.isOfPreview() && strings.HasPrefix(o.passwords[c.task], "password-") {
+		o.reportf(ruleExposure, "%s has production's password", c.task)
+	}
+}
+
+// checkPassword checks that all servers have this secret, unless it is "".
+func (o *stackOracle) checkPassword(want string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	for _, p := range o.listServers() {
+		if got := o.passwords[p.task]; want != "" && got != want {
+			o.reportf(ruleRelease, "%s has the password %q, want %q", p.task, got, want)
+		}
+	}
+}
+
+// checkStart checks that a program starts at the right time, and alone on its data.
+func (o *stackOracle) checkStart(p *appProcess) {
+	if p.isOfPreview() || p.isOneOff {
+		return
+	}
+
+	for path, m := range p.mounts {
+		sharesFolder := func(other *appProcess) bool { return other != p && other.mounts[path].Source == m.Source }
+		if others := o.listRunning(sharesFolder); len(others) > 0 {
+			o.reportf(ruleOneWriter, "%s and %s both write to %s", others[0].task, p.task, path)
+		}
+	}
+	if list := o.listRunning(func(p *appProcess) bool { return p.isMigration }); len(list) > 1 {
+		o.reportf(ruleOrder, "the migrations %s and %s run at once", list[0].task, list[1].task)
+	}
+	if findVariable(p.env, "MODE") == developmentMode {
+		o.reportf(ruleAdvice, "%s runs with the settings of the development file", p.task)
+	}
+
+	o.observe() // which notes whether a release is whole
+	if p.serial > 0 && !p.isMigration {
+		o.checkOrder(p)
+	}
+}
+
+// checkOrder checks that new code starts only after its migration and its canaries.
+func (o *stackOracle) checkOrder(p *appProcess) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	if p.service == "web" && p.trait == deletesRows && !o.app.hasMigration() { // it migrates as it starts
+		o.data.pending = append(o.data.pending, p.code)
+		o.updateSchemaLocked()
+	}
+
+	updatesSideBySide := o.app.has(swarmFile) && p.service != "web"
+	if o.askedFor[p.code] || updatesSideBySide {
+		return
+	}
+
+	if o.lacksMigrationLocked(p.code) && !o.data.mayBeOlder {
+		o.reportf(ruleOrder, "%s starts with code %d on the migrations %v", p.task, p.code, o.data.schema)
+	}
+	if o.app.has(canaries) && p.trait == crashesAtStart && !o.untried[p.code] && !o.isCanary(p) {
+		o.reportf(ruleOrder, "%s starts with code %d, whose canaries crash", p.task, p.code)
+	}
+}
+
+func (o *stackOracle) isCanary(p *appProcess) bool {
+	task, ok := store.Get[*cluster.Task](o.world.snapshot(), p.taskID)
+	return ok && task.IsCanary()
+}
+
+// checkEnd applies a migration that has ended.
+func (o *stackOracle) checkEnd(p *appProcess, hasSucceeded bool) {
+	o.observe() // which notes whether a release is whole
+	if !p.isMigration || p.isOfPreview() {
+		return
+	}
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	if !hasSucceeded {
+		o.data.isDamaged = true
+		return
+	}
+	o.data.pending = append(o.data.pending, p.code)
+	o.updateSchemaLocked()
+}
+
+// serving is what a stack's servers run at one time. Canaries, and containers that are about to stop or crash, do not
+// count.
 type serving struct {
 	counts map[string]map[version]int // by service
 	// whole is the release of which all servers run, with one version of the code, and beside no other. It is zero if
@@ -233,26 +270,25 @@ func (s serving) countContainers(service string) (n int) {
 
 // observe returns what is being served.
 func (o *stackOracle) observe() serving {
-	running := o.listRunning(appContainer.isServer)
+	s := serving{counts: map[string]map[version]int{}}
+	for _, p := range o.listServers() {
+		task, exists := store.Get[*cluster.Task](o.world.snapshot(), p.taskID)
+		if p.isDoomed.Load() || !exists || task.IsCanary() || !task.WantsToRun() {
+			continue
+		}
+		if s.counts[p.service] == nil {
+			s.counts[p.service] = map[version]int{}
+		}
+		s.counts[p.service][p.version]++
+	}
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	s := serving{counts: map[string]map[version]int{}}
-	for _, c := range running {
-		if c.isCanary || o.traits[c.code].crashes(c.service) {
-			continue
-		}
-		if s.counts[c.service] == nil {
-			s.counts[c.service] = map[version]int{}
-		}
-		s.counts[c.service][c.version]++
-	}
-
 	for v, replicas := range s.counts["web"] {
 		r := o.releases[v.serial]
 		differs := func(name string) bool { return len(s.counts[name]) != 1 || s.counts[name][v] == 0 }
-		if replicas < o.app.Replicas || slices.ContainsFunc(r.listServers(), differs) {
+		if replicas < o.app.countReplicas() || slices.ContainsFunc(r.listServers(), differs) {
 			continue
 		}
 

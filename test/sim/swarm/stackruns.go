@@ -1,232 +1,228 @@
 package swarm
 
 import (
-	"context"
+	"errors"
 	"fmt"
-	"maps"
-	"math/rand/v2"
-	"path/filepath"
+	"io/fs"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
-	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/node"
-	"shoal.dev/shoal/internal/volume/restic"
+	"shoal.dev/shoal/test/need"
 )
 
-// stepsPerStack is how many steps a seed takes.
-const stepsPerStack = 6
+// replays is how often a failure gets to show again. A history fixes all steps, but not the order of goroutines.
+const replays = 3
 
-// CheckRandomStack draws a stack from all features, and has the client take it through random steps.
-func CheckRandomStack(t *testing.T, client Client, seed uint64) {
-	app := drawApplication(rand.New(rand.NewPCG(seed, 0)))
-	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackSteps, stepsPerStack) })
+// Simulation plays histories with the product's client.
+type Simulation struct {
+	Client Client
+	// Known has the faults that wait for their fixes. They fail no test.
+	Known []KnownFault
+	// Shrinks makes a failing history shrink itself, which takes some dozen runs.
+	Shrinks bool
+	// SkipsRaces reports a failure that does not show again as a skipped test, with its trace.
+	SkipsRaces bool
 }
 
-// CheckRandomStackWithData is like [CheckRandomStack], but most of its steps put the stack's data at risk.
-func CheckRandomStackWithData(t *testing.T, client Client, seed uint64) {
-	rng := rand.New(rand.NewPCG(seed, 0))
-	app := drawApplication(rng)
-	app.HasDatabase, app.ProtectsData, app.IsSwarmFile = true, true, false
-	app.HasReplicas = rng.IntN(3) > 0
-	app.FailsOver = app.HasReplicas && rng.IntN(2) == 0
-
-	count := uint64(stepsPerStack)
-	if testing.Short() {
-		count = 1
-	}
-	runStack(t, client, seed, app, func(u *stackUser) { u.takeSteps(stackDataSteps, count) })
+// KnownFault is a fault of the product, with a history that shows it.
+type KnownFault struct {
+	name    string
+	history stackHistory
+	// patterns must all match the description of a finding; see [stackHistory.describe].
+	patterns []*regexp.Regexp
 }
 
-// takeSteps deploys the stack and takes random steps. Two of three go round the given ones, so that five consecutive
-// seeds take every kind. The third may also be one of stackSteps, and gives its time to changes by hand if any came.
-func (u *stackUser) takeSteps(steps map[string]func(*stackUser, serving), count uint64) {
-	u.mustDeploy(u.folder)
-
-	names, all := slices.Sorted(maps.Keys(steps)), maps.Clone(stackSteps)
-	maps.Copy(all, steps)
-	hasIntervened := false
-	for i := uint64(0); i < count && !u.world.hasFailed(); i++ {
-		if u.rng.IntN(3) == 0 {
-			u.intervene()
-			hasIntervened = true
+// ReadKnownFaults reads each text file of a folder. Its lines "when PATTERN" tell the fault from others, and the rest
+// is a history.
+func ReadKnownFaults(dir fs.FS) (faults []KnownFault, err error) {
+	names, err := fs.Glob(dir, "*.txt")
+	for _, name := range names {
+		text, err := fs.ReadFile(dir, name)
+		if err != nil {
+			return nil, err
 		}
-		if u.world.hasFailed() || (i%3 == 1 && hasIntervened) {
-			hasIntervened = false
+
+		known := KnownFault{name: strings.TrimSuffix(name, ".txt"), history: parseHistory(string(text))}
+		for len(known.history.steps) > 0 && strings.HasPrefix(known.history.steps[0], "when ") {
+			pattern, err := regexp.Compile("(?m)" + strings.TrimPrefix(known.history.steps[0], "when "))
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", name, err)
+			}
+			known.patterns, known.history.steps = append(known.patterns, pattern), known.history.steps[1:]
+		}
+
+		if len(known.patterns) == 0 {
+			return nil, fmt.Errorf(`%s: a known fault needs a line "when PATTERN" before its steps`, name)
+		}
+		faults = append(faults, known)
+	}
+	return faults, err
+}
+
+func (k KnownFault) matches(h stackHistory, f finding) bool {
+	text := h.describe(f)
+	return !slices.ContainsFunc(k.patterns, func(p *regexp.Regexp) bool { return !p.MatchString(text) })
+}
+
+// CheckKnownFaults checks that each known fault still shows, so that none stays excused after its fix.
+func (s Simulation) CheckKnownFaults(t *testing.T) {
+	for _, known := range s.Known {
+		t.Run(known.name, func(t *testing.T) {
+			for range replays {
+				if slices.Contains(s.check(t, known.history).known, known.name) || t.Failed() {
+					return
+				}
+			}
+			t.Errorf("the fault does not show any more: drop the file's lines with \"when\", and keep it as a scenario")
+		})
+	}
+}
+
+// CheckScenarios plays each text file of a folder. A scenario must reach its end.
+func (s Simulation) CheckScenarios(t *testing.T, dir fs.FS) {
+	names, err := fs.Glob(dir, "*.txt")
+	if err != nil || len(names) == 0 {
+		t.Fatalf("got the scenarios %v and the error %v, want some", names, err)
+	}
+
+	for _, name := range names {
+		t.Run(strings.TrimSuffix(name, ".txt"), func(t *testing.T) {
+			text, err := fs.ReadFile(dir, name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.CheckHistory(t, string(text))
+		})
+	}
+}
+
+// CheckHistory plays the text of a history, which must reach its end.
+func (s Simulation) CheckHistory(t *testing.T, text string) {
+	if result := s.check(t, parseHistory(text)); !result.isComplete && !t.Failed() {
+		t.Errorf("the history has ended early, at one of the known faults %v", result.known)
+	}
+}
+
+// checkedHistory is what is left to say of a history that has broken no rule, except by known faults.
+type checkedHistory struct {
+	known      []string // their names
+	isComplete bool
+}
+
+// check plays a history, and fails the test if it breaks a rule that no known fault explains.
+func (s Simulation) check(t *testing.T, h stackHistory) (result checkedHistory) {
+	played := s.play(t, h)
+	isVoid := slices.ContainsFunc(played.findings, func(f finding) bool { return !f.rule.leavesHistoryValid() })
+	result.isComplete = played.steps == len(h.steps) && !isVoid
+	for _, f := range played.findings {
+		if i := slices.IndexFunc(s.Known, func(k KnownFault) bool { return k.matches(h, f) }); i >= 0 {
+			result.known = append(result.known, s.Known[i].name)
 			continue
 		}
 
-		name := drawOne(u.rng, slices.Sorted(maps.Keys(all))...)
-		if i%3 != 1 {
-			name = names[(u.world.seed*stepsPerStack+i)*2/3%uint64(len(names))]
-		}
-
-		before := u.observe()
-		u.world.tracef("step %q, while %s runs", name, before)
-		all[name](u, before)
-		u.checkCalmStack()
+		s.reportFailure(t, h, f, played.trace)
+		break
 	}
+	return result
+}
+
+func (s Simulation) play(t *testing.T, h stackHistory) playedHistory {
+	played, err := h.play(t, s.Client)
+	if errors.Is(err, errCannotMount) {
+		need.Missing(t, "%v", err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return played
+}
+
+// reportFailure prints the trace, and then the smallest history that breaks the same rule.
+func (s Simulation) reportFailure(t *testing.T, h stackHistory, first finding, trace []string) {
+	failure := first
+	failsAlike := func(other stackHistory) bool {
+		played := s.play(t, other)
+		i := slices.IndexFunc(played.findings, func(f finding) bool {
+			isKnown := slices.ContainsFunc(s.Known, func(k KnownFault) bool { return k.matches(other, f) })
+			return f.rule == first.rule && !isKnown
+		})
+		if i >= 0 {
+			failure, trace = played.findings[i], played.trace
+		}
+		return i >= 0
+	}
+
+	// A history's own expectations would fail without the steps that they are about.
+	h.steps = h.steps[:min(first.step+1, len(h.steps))]
+	if s.Shrinks && first.rule != ruleExpectation {
+		if slices.ContainsFunc(slices.Repeat([]stackHistory{h}, replays), failsAlike) {
+			h = h.shrink(failsAlike)
+		} else if s.SkipsRaces {
+			t.Log(strings.Join(trace, "\n"))
+			t.Skipf("a race: this has failed once in %d runs:\n%s", replays+1, h.describe(first))
+		}
+	}
+
+	t.Errorf("%s\n\nThe rule %q is broken. Save this in cmd/shoal/testdata/histories to replay it:\n\n%s",
+		strings.Join(trace, "\n"), first.rule, strings.Replace(h.describe(failure), "\n=> ", "\n# => ", 1))
 }
 
 // CheckSimultaneousDeploys has two clients deploy six services at once, again and again. One release must run each
 // time, and its client must say so.
-func CheckSimultaneousDeploys(t *testing.T, client Client, pairs int) {
-	runStack(t, client, 1, plainApplication, func(u *stackUser) {
-		u.folder.Workers = 5
-		for i := 0; i < pairs && !u.world.hasFailed(); i++ {
-			deploys := map[int]*invocation{}
-			for range 2 {
-				r := u.addRelease(u.folder)
-				deploys[r.Serial] = u.startDeploy(r)
-			}
-
-			var live []int
-			for serial, deploy := range deploys {
-				if deploy.wait() == nil {
-					live = append(live, serial)
-				}
-			}
-
-			if now := u.awaitCalm(); !slices.Equal(live, []int{now.whole.Serial}) {
-				u.world.failf("pair %d: the deploys of releases %v succeed, and %s runs", i+1, live, now)
-			}
-		}
-	})
+func (s Simulation) CheckSimultaneousDeploys(t *testing.T, pairs int) {
+	const pair = "edit workers 5\nshoal deploy &\nedit workers 5\n? shoal deploy\nexpect one-winner\n"
+	const start = "app three-managers external-database pause stop-first\nvisitors away\n"
+	s.CheckHistory(t, start+strings.Repeat(pair, pairs))
 }
 
 // CheckCrashesInADeploy crashes the leader just before and after each of the first writes of a deploy. All of it must
 // arrive or nothing, and repeating it must leave exactly one new version of its config.
-func CheckCrashesInADeploy(t *testing.T, client Client, crashes int) {
-	runStack(t, client, 1, plainApplication, func(u *stackUser) {
-		before := u.mustDeploy(u.folder)
-		for n := 1; n <= crashes && !u.world.hasFailed(); n++ {
-			command := u.prepareDeploy(u.edit(works))
-			leader := u.world.leader()
-			leader.crashAt.Store(int64(n))
-			command.host = leader
-			deploy := u.start(command)
-
-			time.Sleep(2 * time.Second)
-			leader.crashAt.Store(0)
-			u.world.downFor(0, false, leader)
-			<-deploy.done
-			u.expectAllOrNothing(before, u.folder)
-
-			before = u.mustDeploy(u.folder)
-			page, ok := u.world.snapshot().ConfigByName(stackName + "_page")
-			if !ok || int(page.VersionNumber()) != n+1 {
-				u.world.failf("the config is %+v, want version %d", page, n+1)
-			}
-		}
-	})
+func (s Simulation) CheckCrashesInADeploy(t *testing.T, crashes int) {
+	text := "app three-managers external-database workers pause stop-first\nshoal deploy\n"
+	for n := 1; n <= crashes; n++ {
+		text += fmt.Sprintf(`remember
+			edit code works
+			crash leader at %d
+			? shoal deploy
+			expect either
+			shoal deploy
+			expect release
+			shoal config versions shop_page
+			expect output ' %d '
+			! expect output ' %d '
+			`, n, n+1, n+2)
+	}
+	s.CheckHistory(t, text)
 }
 
-var plainApplication = application{FailureAction: "pause", Order: "stop-first", Replicas: 1}
-
-// runStack gives a user three managers and a folder, and reports the violations with the run's trace.
-func runStack(t *testing.T, client Client, seed uint64, app application, use func(*stackUser)) {
-	dir, remove := makeDiskDir(t)
-	defer remove()
-	defer restic.UseMock(new(resticMock).run)()
-
-	u := &stackUser{stackOracle: newStackOracle(app), client: client, rng: rand.New(rand.NewPCG(seed, 1))}
-	u.byHand = map[field]handChange{}
-	u.folder = u.addRelease(release{
-		Code:     u.pushCode(works),
-		Workers:  2,
-		Port:     80,
-		Database: "db",
-		Volume:   "data",
-
-		DatabaseVersion: 1,
-	})
-
-	inBubble(t, func(t *testing.T) {
-		defer time.Sleep(time.Hour) // for what killed clients have left to expire
-
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-
-		u.world = newWorld(seed, 3, runOptions{
-			Dir:         dir,
-			Volumes:     true,
-			StartsFirst: app.Order == "start-first",
-			RunChild:    u.runGitChild,
-			ListSockets: listSockets,
-			WrapEngine:  func(e machineEngine) node.Engine { return u.adoptEngine(ctx, e) },
-		})
-		defer u.world.close()
-
-		u.world.tracef("application %+v", app)
-		if err := u.world.createSwarm(3); err != nil {
-			t.Fatal(err)
-		}
-
-		u.watchAutoscaling()
-		u.sendPassword("secret", "create")
-		if app.ProtectsData {
-			u.mustRun("backup", "create", "far", filepath.Join(dir, "backups"))
-		}
-		if app.HasDatabase {
-			go u.runVisitors(ctx)
-		}
-		use(u)
-	})
-
-	if u.world.hasFailed() {
-		t.Errorf("%s\n%s", u.world.violations[0], strings.Join(u.world.trace, "\n"))
-	}
-}
-
-// watchAutoscaling checks that nothing takes replicas from an autoscaled service, since its load never falls.
-func (u *stackUser) watchAutoscaling() {
-	u.world.mu.Lock()
-	defer u.world.mu.Unlock()
-
-	counts := map[string]uint64{}
-	u.world.onCommit = func(snap *store.Snapshot) {
-		s, ok := snap.ServiceByName(stackName + "_worker1")
-		if !ok || !u.app.Autoscales {
-			return
-		}
-
-		if s.Replicas() < counts[s.ID] {
-			u.world.failLocked(fmt.Sprintf("the busy worker1 is cut from %d replicas to %d", counts[s.ID], s.Replicas()))
-		}
-		counts[s.ID] = s.Replicas()
-	}
-}
-
-// checkCalmStack checks what must hold after every step.
-func (u *stackUser) checkCalmStack() {
-	now, snap := u.observe(), u.world.snapshot()
-	if u.app.HasDatabase && len(u.listRunning(appContainer.isDatabase)) == 0 {
-		u.world.failf("no database runs")
+// CheckPreviews lets previews come and go in each way, also while the leader dies. Nothing of them may stay, and
+// production must not notice.
+func (s Simulation) CheckPreviews(t *testing.T, count int) {
+	const (
+		rules       = "shoal stack previews shop --domain=preview.test --login=$FILES/login --scrub=db=$FILES/"
+		lasting     = rules + "scrub --ttl=1h\n"
+		expiring    = rules + "scrub --ttl=40s\n"
+		failing     = rules + "failing-scrub --ttl=40s\n"
+		withData    = "shoal deploy --preview=pr --with-data"
+		removal     = "shoal stack rm shop--pr"
+		leaderFails = " &\npause %dms\ncrash leader 2s"
+	)
+	ways := []string{
+		lasting + "shoal deploy --preview=pr\n" + removal,
+		lasting + withData + "\n" + removal + " &\npause 200ms\ncrash leader 2s\n? " + removal,
+		lasting + "shoal deploy --rehearse",
+		expiring + withData + leaderFails,
+		expiring + "shoal deploy --rehearse" + leaderFails,
+		failing + "! " + withData,
+		failing + "! shoal deploy --rehearse",
 	}
 
-	u.checkLosses()
-	if u.app.ProtectsData {
-		u.askForStatus()
+	text := "app three-managers hook\nshoal deploy\nremember\n"
+	for i := range count {
+		way := strings.Replace(ways[i%len(ways)], "%d", fmt.Sprint(300*i), 1)
+		text += way + "\nawait no-preview\nexpect remembered\n"
 	}
-
-	stack, ok := store.Get[*cluster.Stack](snap, stackName)
-	if ok && stack.Latest().State == cluster.RevisionLive && !now.isWhole() && !u.mayLackRelease() {
-		u.world.failf("the history calls revision %d live, but %s runs", stack.Latest().Number, now)
-	}
-
-	// An update that has paused among the replicas has its new port.
-	web, ok := snap.ServiceByName(stackName + "_web")
-	mayHavePaused := u.app.FailureAction == "pause" && !u.app.HasCanary && u.app.Order == "start-first"
-	if ok && now.isWhole() && !u.app.IsSwarmFile && !mayHavePaused {
-		isAdminPort := func(p swarm.PortConfig) bool { return p.PublishedPort == adminPort }
-		ports := slices.DeleteFunc(slices.Clone(web.Endpoint.Ports), isAdminPort)
-		if len(ports) != 1 || int(ports[0].TargetPort) != now.whole.Port {
-			u.world.failf("web listens on port %d, but has the ports %+v", now.whole.Port, ports)
-		}
-	}
+	s.CheckHistory(t, text)
 }

@@ -1,407 +1,456 @@
 package swarm
 
 import (
+	"cmp"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
+	"os"
+	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
+
+	"github.com/google/shlex"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
-// stackSteps is what can happen to a stack. A step gets what is served before it, and ends in calm.
-var stackSteps = map[string]func(*stackUser, serving){
-	"deploy":           (*stackUser).deploySound,
-	"bad deploy":       (*stackUser).deployFlawed,
-	"bad upgrade":      (*stackUser).failUpgrade,
-	"too big":          (*stackUser).deployTooBig,
-	"unchanged":        (*stackUser).deployUnchanged,
-	"retry":            (*stackUser).retryMigration,
-	"rollback":         (*stackUser).deployAndRollBack,
-	"early rollback":   (*stackUser).rollBackMeanwhile,
-	"two clients":      (*stackUser).deployTwice,
-	"killed client":    (*stackUser).killClient,
-	"lost leader":      (*stackUser).loseLeader,
-	"full disks":       (*stackUser).fillDisks,
-	"rotation":         (*stackUser).rotateSecret,
-	"stock update":     (*stackUser).forceUpdate,
-	"preview":          (*stackUser).tryPreview,
-	"variable":         (*stackUser).changeVariable,
-	"protection":       (*stackUser).protectStack,
-	"meddling":         (*stackUser).meddle,
-	"removal":          (*stackUser).removeMeanwhile,
-	"failure, and use": (*stackUser).useAfterFailure,
+// stepMark is what a history expects of a command. Its values are the marks before a step.
+type stepMark string
+
+const (
+	mustSucceed stepMark = ""
+	mustFail    stepMark = "!"
+	mayFail     stepMark = "?"
+)
+
+// step is a line of a history.
+type step struct {
+	text         string
+	mark         stepMark
+	role         cluster.Grant
+	verb         verb
+	args         []string
+	isBackground bool
 }
 
-func (u *stackUser) drawSound() trait {
-	return drawOne(u.rng, works, works, migratesSlowly, failsItsRuns)
+// stepKind says how the oracle treats a step.
+type stepKind int
+
+const (
+	// passing steps leave the swarm as busy as it is, and are not judged.
+	passing stepKind = iota
+	// harmless steps, and harmful ones such as power cuts, are followed by a wait for calm and by the checks of all
+	// rules.
+	harmless
+	harmful
+)
+
+// verb is a kind of step. run returns an error if the step is mistyped, or if its expectation does not hold.
+type verb struct {
+	kind stepKind
+	run  func(*stackUser, step) error
 }
 
-func (u *stackUser) drawFlaw() trait {
-	if u.app.Migration == "" {
-		return drawOne(u.rng, crashesWeb, crashesWorker)
+// listVerbs returns all kinds of step, by their first words.
+func listVerbs() map[string]verb {
+	verbs := map[string]verb{
+		"shoal":            {harmless, (*stackUser).runCommand},
+		"follow advice":    {harmless, (*stackUser).followAdvice},
+		"repeat if failed": {harmless, (*stackUser).repeatIfFailed},
+		"back up":          {harmless, (*stackUser).backUp},
+		"git push":         {harmless, (*stackUser).pushCommit},
+		"push tag":         {harmless, (*stackUser).pushTag},
+		"wait":             {harmless, (*stackUser).letTimePass},
+		"pause":            {passing, (*stackUser).letTimePass},
+
+		"edit code":    {passing, editing((*stackUser).editCode)},
+		"edit storage": {passing, editing((*stackUser).editStorage)},
+		"edit fix":     {passing, editing((*stackUser).editFix)},
+		"edit set":     {passing, editing((*stackUser).editKey)},
+		"edit unset":   {passing, editing((*stackUser).editKey)},
+		"edit":         {passing, editing((*stackUser).editSetting)},
 	}
-	return drawOne(u.rng, crashesWeb, crashesWorker, failsMigration, failsMigrationLate)
+	maps.Copy(verbs, listEvents())
+	maps.Copy(verbs, listExpectations())
+	return verbs
 }
 
-func (u *stackUser) drawTrait() trait { return drawOne(u.rng, u.drawSound(), u.drawFlaw()) }
+// parseSteps reads lines of the form "[!|?] [as ROLE] VERB ARGUMENT... [&]".
+func parseSteps(lines []string) ([]step, error) {
+	verbs, steps := listVerbs(), make([]step, len(lines))
+	for i, line := range lines {
+		words, err := shlex.Split(line)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", line, err)
+		}
 
-// pause lets a release get to any of its stages, with a bias for the earliest.
-func (u *stackUser) pause() {
-	limit := drawOne(u.rng, 500*time.Millisecond, 5*time.Second, 30*time.Second)
-	time.Sleep(time.Duration(u.rng.Int64N(int64(limit))))
+		s := step{text: line, role: asAdmin}
+		if len(words) > 1 && (words[0] == string(mustFail) || words[0] == string(mayFail)) {
+			s.mark, words = stepMark(words[0]), words[1:]
+		}
+		if len(words) > 2 && words[0] == "as" {
+			s.role, words = cluster.Grant(words[1]), words[2:]
+		}
+		if last := len(words) - 1; last > 0 && words[last] == "&" {
+			s.isBackground, words = true, words[:last]
+		}
+
+		for n := min(3, len(words)); n > 0 && s.verb.run == nil; n-- {
+			s.verb, s.args = verbs[strings.Join(words[:n], " ")], words[n:]
+		}
+		if s.verb.run == nil {
+			return nil, fmt.Errorf("%s: there is no such step: see cmd/shoal/testdata/histories/README.md", line)
+		}
+		steps[i] = s
+	}
+	return steps, nil
 }
 
-// edit returns a new release. It has new code with the trait, unless that comes by a tag.
-func (u *stackUser) edit(t trait) release {
-	r := u.folder
-	if !u.app.FollowsTag {
-		r.Code = u.pushCode(t)
+// arg returns an argument of the step, or "".
+func (s step) arg(i int) string {
+	if i >= len(s.args) {
+		return ""
+	}
+	return s.args[i]
+}
+
+// takeStep takes a step and, unless the swarm is to stay busy, has the oracle judge it.
+func (u *stackUser) takeStep(s step) {
+	if s.verb.kind == harmful {
+		u.memory.now.hasFault = true
 	}
 
-	switch u.rng.IntN(8) {
-	case 0, 1:
-		r.Workers = 1 + u.rng.IntN(3)
-	case 2, 3:
-		r.Port++
-	case 4:
-		r.Tuning++
-	case 5:
-		r.Database = drawOne(u.rng, "db", "pg")
-	case 6:
-		r.ExtraReplicas = maxExtraReplicas - r.ExtraReplicas
+	s.args = slices.Clone(s.args)
+	for i, arg := range s.args {
+		s.args[i] = variablePattern.ReplaceAllStringFunc(arg, u.expandVariable)
+	}
+	if err := s.verb.run(u, s); err != nil {
+		u.reportf(ruleExpectation, "%s: %v", s.text, err)
+		return
 	}
 
-	u.folder = u.addRelease(r)
-	return u.folder
+	if s.verb.kind != passing && !s.isBackground {
+		u.awaitClients()
+		u.awaitCalm()
+		u.judge()
+	}
+}
+
+var variablePattern = regexp.MustCompile(`\$[A-Z_]+`)
+
+// expandVariable returns what a history cannot know beforehand.
+func (u *stackUser) expandVariable(name string) string {
+	switch name {
+	case "$NEW":
+		u.words++
+		return fmt.Sprint("new", u.words)
+	case "$STORAGE":
+		return u.nameStorageService()
+	case "$DATA_NODE":
+		return u.findDataHost().name
+	case "$OTHER_NODE":
+		for _, h := range slices.Backward(u.world.hosts) { // the first may take no tasks
+			if h != u.findDataHost() {
+				return h.name
+			}
+		}
+	case "$LOST_NODE":
+		return cmp.Or(u.memory.lostHost, u.findDataHost()).name
+	case "$BACKUP":
+		return u.backupTime.Format(time.RFC3339)
+	case "$FILES":
+		u.writeFile("soon.html", []byte(maintenanceText))
+		u.writeFile("scrub", []byte("sleep 1s"))
+		u.writeFile("failing-scrub", []byte("exit 1"))
+		return strings.TrimSuffix(u.writeFile("login", []byte("a:b")), "/login")
+	case "$NEW_PASSWORD":
+		return u.writeFile("password", []byte("password-"+u.expandVariable("$NEW")))
+	case "$CONTAINER":
+		if p := u.findProcess(func(p *appProcess) bool { return p.service == "web" && p.isServer() }); p != nil {
+			return p.id
+		}
+	case "$HOTFIX": // another build of the code that web has
+		image := readLiveFields(u.world.snapshot())[field{"web", pathImage}]
+		if u.app.hasAny(mountedCode, versionVariable) {
+			return "runtime:" + u.expandVariable("$NEW")
+		}
+		if code, isBuilt := u.codeByDigest.Load(image[strings.LastIndex(image, "@")+1:]); isBuilt {
+			image = fmt.Sprint("app:", code)
+		}
+
+		u.words++
+		return fmt.Sprint("app:", parseCode(image)+codesPerBuild*u.words)
+	}
+	return name
+}
+
+// nameStorageService returns the service that has the rows, without the stack's name.
+func (u *stackUser) nameStorageService() string {
+	if u.app.hasDatabaseService() {
+		return u.folder.Database
+	}
+	return "web"
+}
+
+// findDataHost returns the primary node of the rows' volume, or else the last host.
+func (u *stackUser) findDataHost() *host {
+	for v := range u.world.snapshot().VolumesByName(stackName + "_" + u.folder.Volume) {
+		if h := u.world.hostOf(v.Home); h != nil {
+			return h
+		}
+	}
+	return u.world.hosts[len(u.world.hosts)-1]
+}
+
+// findLatestRevision returns the stack's newest revision, or zero.
+func (o *stackOracle) findLatestRevision() cluster.Outcome {
+	if stack, ok := store.Get[*cluster.Stack](o.world.snapshot(), stackName); ok && len(stack.Outcomes) > 0 {
+		return stack.Outcomes[len(stack.Outcomes)-1]
+	}
+	return cluster.Outcome{}
+}
+
+// runCommand runs the client.
+func (u *stackUser) runCommand(s step) error {
+	if len(s.args) == 0 {
+		return errors.New("the command is missing")
+	}
+
+	folder := ""
+	if s.isBackground { // the user may go on editing
+		folder = u.writeFolder(fmt.Sprint("client-", len(u.clients)))
+	}
+
+	in := u.startStep(s.role, u.addHabits(s.args, folder)...)
+	if s.isBackground {
+		return nil
+	}
+
+	switch err := in.wait(); {
+	case s.mark == mustSucceed && err != nil:
+		return fmt.Errorf("got the error %w, want success", err)
+	case s.mark == mustFail && err == nil:
+		return errors.New("it has succeeded, want an error")
+	}
+	return nil
+}
+
+// repeatIfFailed runs the last command again unless it has succeeded. Then it must.
+func (u *stackUser) repeatIfFailed(step) error {
+	if last := u.findLastClient(); last != nil && last.err != nil {
+		return u.startStep(last.role, last.args...).wait()
+	}
+	return nil
+}
+
+// startStep starts a command that the oracle is to judge.
+func (u *stackUser) startStep(role cluster.Grant, args ...string) *invocation {
+	u.noteIntent(&invocation{args: args, role: role})
+	in := u.start(role, args...)
+	u.clients = append(u.clients, in)
+	return in
+}
+
+// awaitClients waits for the commands and the outages in the background.
+func (u *stackUser) awaitClients() {
+	for _, in := range u.clients {
+		<-in.done
+	}
+	u.faults.Wait()
+}
+
+// advicePattern matches a command that a message advises, or a label.
+var advicePattern = regexp.MustCompile(
+	`(?m)(fix the cause, and run)?(?:^ +|: |')shoal ([^'\n]+)|label\s+(shoal\.\S+=\w+)\s+lets`)
+
+// followAdvice does what the last command has advised, if it has failed, and otherwise what `status` advises. The
+// argument picks one of several pieces of advice.
+func (u *stackUser) followAdvice(s step) error {
+	n, err := strconv.Atoi(s.arg(0))
+	if err != nil {
+		return err
+	}
+
+	var output string
+	if last := u.findLastClient(); last != nil && last.err != nil {
+		output = last.printed()
+	} else {
+		output, _ = u.run("status", stackName) // it advises most when it fails
+	}
+
+	hasBlanks := regexp.MustCompile(`\b[A-Z]{3,}\b`)
+	pieces := slices.DeleteFunc(advicePattern.FindAllStringSubmatch(output, -1), func(m []string) bool {
+		return hasBlanks.MatchString(m[2])
+	})
+	if len(pieces) == 0 {
+		return nil
+	}
+
+	piece := pieces[n%len(pieces)]
+	args := strings.Fields(piece[2])
+	if name, value, isLabel := strings.Cut(piece[3], "="); isLabel {
+		u.folder.Keys = append(slices.Clone(u.folder.Keys),
+			keyEdit{"services/" + u.nameStorageService() + "/deploy/labels/" + name, value})
+		args = u.addHabits([]string{"deploy"}, "")
+	}
+	if piece[1] != "" || piece[3] != "" {
+		err = editing((*stackUser).editFix)(u, step{})
+	}
+
+	// On a terminal, the user would answer the question.
+	if in := (&invocation{args: args}); in.restoresStack() || in.is("volume restore", "volume recover") {
+		args = append(args, "--yes")
+	}
+	u.memory.now.isAdvised = true
+	<-u.startStep(asAdmin, args...).done
+	return err
+}
+
+// findLastClient returns the command that the history has started last, or nil.
+func (u *stackUser) findLastClient() *invocation {
+	if len(u.clients) == 0 {
+		return nil
+	}
+	return u.clients[len(u.clients)-1]
+}
+
+// backUp backs up all volumes, and sets $BACKUP.
+func (u *stackUser) backUp(s step) error {
+	for v := range store.List[*cluster.Volume](u.world.snapshot()) {
+		if !strings.HasPrefix(v.Name, stackName+"_") {
+			continue
+		}
+
+		s.args = []string{"volume", "backup", v.Name}
+		if err := u.runCommand(s); err != nil {
+			return err
+		}
+	}
+
+	u.backupTime = time.Now()
+	return nil
 }
 
 // pushTag moves the followed tag to new code, and waits for the swarm's next check.
-func (u *stackUser) pushTag(t trait) int {
-	code := u.pushCode(t)
-	u.world.tracef("  push of code %d, which %s", code, t)
+func (u *stackUser) pushTag(s step) error {
+	t, err := parseTrait(s.arg(0))
+	if err != nil {
+		return err
+	}
+
+	u.folder.Code = u.addVersion(t)
+	u.taggedCode.Store(int64(u.folder.Code))
+	u.memory.now.automatic = byImageUpdate
 	time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute + time.Second)))
-	return code
+	return nil
 }
 
-// mustDeploy deploys a sound release, which must go live whatever has happened before.
-func (u *stackUser) mustDeploy(r release) serving {
-	u.isStuck = false
-
-	// The deploy ends a pause of the image updates, which then take whatever the tag has. The user sees to it that this
-	// is sound code, and waits for it.
-	resumesUpdates := u.hasPausedImageUpdates()
-	if resumesUpdates {
-		u.pushCode(works)
-	}
-	u.runChecked(byDeploy, false, u.prepareDeploy(r))
-	if resumesUpdates {
-		time.Sleep(checkInterval)
-		u.awaitCalm()
-	}
-
-	now := u.observe()
-	if now.whole.Serial != r.Serial || !u.app.FollowsTag && now.whole.Code != r.Code {
-		u.world.failf("after the deploy of release %d, %s runs", r.Serial, now)
-	}
-
-	u.checkPassword(u.password)
-	return now
+func (u *stackUser) letTimePass(s step) error {
+	d, err := timespec.Duration(s.arg(0))
+	time.Sleep(d)
+	return err
 }
 
-// hasPausedImageUpdates reports whether a restore or a stopped service keeps the stack from following its tag.
-func (u *stackUser) hasPausedImageUpdates() bool {
-	stack, exists := store.Get[*cluster.Stack](u.world.snapshot(), stackName)
-	return u.app.FollowsTag && exists && (stack.PausesImageUpdates || len(u.listStopped()) > 0)
-}
-
-// expectUnchanged waits for calm, and checks that each service runs the versions that it did.
-func (u *stackUser) expectUnchanged(before serving, event string) {
-	if now := u.awaitCalm(); now.String() != u.withoutStopped(before).String() {
-		u.world.failf("after %s, %s runs; want still %s", event, now, before)
+// editing returns a step that changes the user's folder, which makes it a new release.
+func editing(edit func(*stackUser, step) error) func(*stackUser, step) error {
+	return func(u *stackUser, s step) error {
+		err := edit(u, s)
+		u.folder = u.addRelease(u.folder)
+		u.writeFolder("")
+		return err
 	}
 }
 
-// expectAllOrNothing waits for calm, and checks that one of the releases runs, or else what ran before.
-func (u *stackUser) expectAllOrNothing(before serving, releases ...release) {
-	now := u.awaitCalm()
-	runs := func(r release) bool { return r.Serial == now.whole.Serial }
-	if !slices.ContainsFunc(releases, runs) && now.String() != before.String() {
-		u.world.failf("%s runs; want all of one of %+v, or still %s", now, releases, before)
+func parseTrait(word string) (trait, error) {
+	if !slices.Contains(allTraits, trait(word)) {
+		return works, fmt.Errorf("the trait is %q, want one of %v", word, allTraits)
+	}
+	return trait(word), nil
+}
+
+// setCode puts a version of the code where the application takes it from.
+func (u *stackUser) setCode(code int) {
+	u.folder.Code = code
+	if u.app.has(tagVariable) {
+		u.mustRun("env", "set", "--no-deploy", "-p", stackName, fmt.Sprint("TAG=", code))
 	}
 }
 
-func (u *stackUser) deploySound(serving) {
-	u.mustDeploy(u.edit(u.drawSound()))
-	if !u.app.FollowsTag {
-		return
+// editCode writes new code with a trait. If the code comes by a tag, only the serial changes.
+func (u *stackUser) editCode(s step) error {
+	t, err := parseTrait(s.arg(0))
+	if !u.app.has(followedTag) {
+		u.setCode(u.addVersion(t))
 	}
-
-	code := u.pushTag(u.drawSound())
-	if now := u.awaitCalm(); now.whole.Code != code {
-		u.world.failf("after the push of the sound code %d, %s runs", code, now)
-	}
+	return err
 }
 
-func (u *stackUser) deployFlawed(before serving) { u.releaseFlaw(before, u.drawFlaw()) }
-
-// releaseFlaw releases code that fails, and checks that no more of it stays than the stack's settings allow.
-func (u *stackUser) releaseFlaw(before serving, flaw trait) {
-	if u.app.FollowsTag {
-		before = u.mustDeploy(u.folder) // or the check might be left to a later step
+// editStorage chooses a new version of the program that has the rows.
+func (u *stackUser) editStorage(s step) error {
+	if !u.app.hasDatabaseService() {
+		return u.editCode(s)
 	}
 
-	state := u.beginCommand()
-	if u.app.FollowsTag {
-		u.pushTag(flaw)
-	} else if u.startDeploy(u.edit(flaw)).wait() == nil {
-		u.world.failf("the deploy of release %d succeeds, although it %s", u.folder.Serial, flaw)
-	}
-
-	failsEarly := flaw.breaksMigration() || flaw == crashesWeb && u.app.HasCanary
-	goesBack := u.app.FailureAction != "pause" || u.app.FollowsTag
-	if before.isWhole() && !u.app.IsSwarmFile && (failsEarly || goesBack) {
-		u.expectUnchanged(before, "a release that "+string(flaw))
-	} else {
-		u.awaitCalm()
-	}
-
-	if goesBack && !u.app.IsSwarmFile && state.isLive() {
-		u.checkCommand(byAutomaticRollback, state)
-	}
+	t, err := parseTrait(s.arg(0))
+	u.folder.DatabaseVersion = u.addVersion(t)
+	return err
 }
 
-// useAfterFailure checks that daily work neither resumes a failed release nor makes it one to go back to.
-func (u *stackUser) useAfterFailure(before serving) {
-	u.deployFlawed(before)
-	u.rotateSecret(u.observe())
-	u.forceUpdate(u.observe())
-	u.mustDeploy(u.edit(works))
-	u.mustRollBack()
+// editFix makes the folder a sound release with new code.
+func (u *stackUser) editFix(step) error {
+	u.folder.IsTooBig, u.folder.EnvLines = false, nil
+	if err := os.Remove(".env"); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+
+	if u.traitOf(u.folder.DatabaseVersion).breaks(u.folder.Database) {
+		u.folder.DatabaseVersion = u.addVersion(works)
+	}
+
+	u.setCode(u.addVersion(works))
+	u.taggedCode.Store(int64(u.folder.Code))
+	return nil
 }
 
-func (u *stackUser) deployTooBig(before serving) {
-	r := u.edit(works)
-	r.IsTooBig, u.isStuck = true, true
-	if u.startDeploy(u.addRelease(r)).wait() == nil {
-		u.world.failf("a deploy succeeds for which no node has room")
-	}
-
-	// The release may ask for fewer replicas than an earlier release, or a user, has given web.
-	least := min(before.countContainers("web"), u.app.Replicas+r.ExtraReplicas)
-	if now := u.observe(); now.countContainers("web") < least {
-		u.world.failf("web has lost tasks to a release without room: %v, were %v", now.counts, before.counts)
-	}
-
-	u.mustDeploy(u.edit(works))
-}
-
-func (u *stackUser) deployUnchanged(serving) {
-	u.mustDeploy(u.edit(works))
-	if u.app.Autoscales {
-		time.Sleep(time.Minute) // until it has its most replicas
-	}
-
-	starts := u.countStarts()
-	u.mustDeploy(u.folder)
-	u.crashLeader(false)
-	u.awaitCalm()
-	if n := u.countStarts() - starts; n > 0 {
-		u.world.failf("an unchanged folder and a manager's restart have started %d containers", n)
-	}
-}
-
-// retryMigration follows the advice to deploy again.
-func (u *stackUser) retryMigration(before serving) {
-	if u.app.Migration == "" || u.app.FollowsTag {
-		return
-	}
-
-	u.releaseFlaw(before, drawOne(u.rng, failsMigration, failsMigrationLate))
-	u.mendCode(u.folder.Code)
-	u.mustDeploy(u.folder)
-}
-
-// mustRollBack rolls the stack back, which must lead to a whole release.
-func (u *stackUser) mustRollBack() serving {
-	u.runChecked(byRollback, false, commandLine{args: []string{"stack", "rollback", "--wait", stackName}})
-	now := u.observe()
-	if !now.isWhole() && !u.mayLackRelease() {
-		u.world.failf("after a rollback, %s runs", now)
-	}
-
-	u.checkPassword(u.password)
-	return now
-}
-
-func (u *stackUser) deployAndRollBack(serving) {
-	good := u.mustDeploy(u.edit(u.drawSound()))
-	failures := u.rng.IntN(3)
-	if failures == 0 || u.app.FollowsTag {
-		u.mustDeploy(u.edit(u.drawSound()))
-	} else {
-		for range failures {
-			u.deployFlawed(u.observe())
+// editKey sets a key of the Compose file to a text, or to a list or a mapping in JSON. Without a value it deletes it.
+func (u *stackUser) editKey(s step) error {
+	edit := keyEdit{Path: s.arg(0)}
+	switch value := s.arg(1); {
+	case strings.HasPrefix(value, "{"), strings.HasPrefix(value, "["):
+		if err := json.Unmarshal([]byte(value), &edit.Value); err != nil {
+			return err
 		}
+	case value != "":
+		edit.Value = value
 	}
 
-	if now := u.mustRollBack(); now.whole != good.whole {
-		u.world.failf("a rollback leads to %s, want %s", now, good)
+	u.folder.Keys = append(slices.Clone(u.folder.Keys), edit)
+	return nil
+}
+
+// editSetting changes something of the folder that the oracle must know of.
+func (u *stackUser) editSetting(s step) (err error) {
+	switch r := &u.folder; s.arg(0) {
+	case "workers":
+		r.Workers, err = strconv.Atoi(s.arg(1))
+	case "port":
+		r.Port++
+	case "database":
+		r.Database = s.arg(1)
+	case "volume":
+		r.Volume = s.arg(1)
+	case "too-big":
+		r.IsTooBig = true
+	case "env":
+		r.EnvLines = append(slices.Clone(r.EnvLines), s.arg(1))
+	default:
+		err = fmt.Errorf("there is no edit %q", s.arg(0))
 	}
-}
-
-func (u *stackUser) rollBackMeanwhile(serving) {
-	deploy := u.startDeploy(u.edit(u.drawTrait()))
-	time.Sleep(time.Second) // until it is submitted
-	u.pause()
-	u.mustRollBack()
-	<-deploy.done
-}
-
-func (u *stackUser) deployTwice(before serving) {
-	first, second := u.edit(u.drawTrait()), u.edit(u.drawSound())
-	deploy := u.startDeploy(first)
-	began := time.Now()
-	u.pause()
-	if time.Since(began) > time.Second { // the first is submitted, so the second must win
-		u.mustDeploy(second)
-		<-deploy.done
-		return
-	}
-
-	<-u.startDeploy(second).done
-	<-deploy.done
-	if u.traitOf(first.Code).isSound() {
-		u.expectAllOrNothing(before, first, second)
-	}
-	u.awaitCalm()
-}
-
-func (u *stackUser) killClient(before serving) {
-	command := u.prepareDeploy(u.edit(u.drawSound()))
-	command.diesAt = 1 + u.rng.Int64N(drawOne[int64](u.rng, 20, 80))
-	<-u.start(command).done
-	u.expectAllOrNothing(before, u.folder)
-}
-
-// crashLeader kills the leader's daemon, for too short a time to move its tasks, or cuts its power for longer.
-func (u *stackUser) crashLeader(powerLoss bool) {
-	downtime := 2 * time.Second
-	if powerLoss {
-		downtime = 20 * time.Second
-	}
-
-	if h := u.world.leader(); h != nil {
-		u.world.tracef("  the leader %s dies; power loss: %v", h.name, powerLoss)
-		u.world.downFor(downtime, powerLoss, h)
-	}
-}
-
-func (u *stackUser) loseLeader(before serving) {
-	deploy := u.startDeploy(u.edit(u.drawSound()))
-	u.pause()
-	powerLoss := u.rng.IntN(3) == 0
-	u.crashLeader(powerLoss)
-	<-deploy.done
-
-	if powerLoss { // a step or a task that was lost may fail the release
-		u.awaitCalm()
-		u.mustDeploy(u.folder)
-		return
-	}
-	u.expectAllOrNothing(before, u.folder)
-}
-
-func (u *stackUser) setDiskUsage(percent int32) {
-	for _, h := range u.world.hosts {
-		h.diskUsed.Store(percent)
-	}
-}
-
-// nearlyFillDisks leaves no node that takes new tasks.
-func (u *stackUser) nearlyFillDisks() {
-	u.setDiskUsage(93)
-	time.Sleep(65 * time.Second) // until the nodes have noticed
-}
-
-// fillDisks deploys while all disks are nearly full. The release may wait for room, but no service may be down for it.
-func (u *stackUser) fillDisks(before serving) {
-	u.nearlyFillDisks()
-	deploy := u.startDeploy(u.edit(works))
-	time.Sleep(30 * time.Second)
-
-	down := slices.DeleteFunc(u.folder.listServers(), func(s string) bool { return before.counts[s] == nil })
-	for range 10 {
-		now := u.observe()
-		down = slices.DeleteFunc(down, func(s string) bool { return now.counts[s] != nil })
-		time.Sleep(time.Second)
-	}
-	if len(down) > 0 {
-		u.world.failf("a deploy onto full disks has taken down %v", down)
-	}
-
-	u.setDiskUsage(0)
-	time.Sleep(25 * time.Second)
-	<-deploy.done
-	time.Sleep(40 * time.Second)
-	u.expectAllOrNothing(before, u.folder)
-}
-
-// sendPassword gives the secret a new value, by `secret create` or `secret rotate`.
-func (u *stackUser) sendPassword(command ...string) {
-	u.password = fmt.Sprint("password-", u.rng.Uint32())
-	u.mustRun(append(command, "password", u.writeFile("password", []byte(u.password)))...)
-}
-
-func (u *stackUser) rotateSecret(before serving) {
-	u.sendPassword("secret", "rotate", "--detach")
-	u.expectUnchanged(before, "a rotation")
-}
-
-func (u *stackUser) forceUpdate(before serving) {
-	u.mustRun("service", "update", "--detach", "--force", stackName+"_worker1")
-
-	// A paused service has the failed spec, and so has one that was updated side by side with the one that failed.
-	hasLiveSpec := before.isWhole() && u.app.FailureAction != "pause" && !u.app.IsSwarmFile
-	if now := u.awaitCalm(); hasLiveSpec && now.whole != before.whole {
-		u.world.failf("after a forced update, %s runs; want still %s", now, before)
-	}
-}
-
-// meddle runs another command during a release. Either may fail, but the order must hold, and the verdict be true.
-func (u *stackUser) meddle(serving) {
-	deploy := u.startDeploy(u.edit(u.drawTrait()))
-	u.pause()
-
-	service := stackName + "_" + drawOne(u.rng, "web", "worker1", "migrate")
-	switch u.rng.IntN(4) {
-	case 0:
-		u.sendPassword("secret", "rotate", "--detach")
-	case 1:
-		_ = u.run("service", "update", "--detach", "--force", service)
-	case 2:
-		_ = u.run("volume", "move", stackName+"_"+u.folder.Volume, drawOne(u.rng, u.world.hosts...).name)
-	case 3:
-		if s, ok := u.world.snapshot().ServiceByName(service); ok && s.PreviousSpec != nil {
-			u.excuseCode(parseCode(s.PreviousSpec.TaskTemplate.ContainerSpec.Image))
-		}
-		_ = u.run("service", "rollback", "--detach", service)
-	}
-
-	<-deploy.done
-	u.awaitCalm()
-	u.mustDeploy(u.edit(works))
-}
-
-func (u *stackUser) removeMeanwhile(serving) {
-	deploy := u.startDeploy(u.edit(u.drawSound()))
-	time.Sleep(time.Second) // until it is submitted
-	u.pause()
-	u.mustRun("stack", "rm", "--wait", stackName)
-	<-deploy.done
-	u.expectUnchanged(serving{}, "the stack's removal")
-
-	u.revisions.Clear()
-	u.pushCode(works) // a new stack knows of no rejected image
-	u.mustDeploy(u.edit(works))
+	return err
 }

@@ -11,50 +11,79 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/httppipe"
 )
 
 // Client runs a command line of the product's client, which reaches its daemon by dial and prints to out.
 type Client func(ctx context.Context, dial func() (net.Conn, error), out io.Writer, args []string) error
 
-// rolloutTimeout is ample for any release that can end.
-const rolloutTimeout = 4 * time.Minute
+const (
+	firstPassword = "password-0"
+
+	// commandLimit is ample for any command that can end.
+	commandLimit = 5 * time.Minute
+	// userPatience is how long the user waits for a swarm that cannot go on, before pressing Ctrl-C.
+	userPatience = 40 * time.Second
+)
 
 // stackUser edits a stack's folder and runs commands. Only its own goroutine draws from rng.
 type stackUser struct {
 	*stackOracle
-	client Client
-	rng    *rand.Rand
-	git    gitHost
+	client       Client
+	rng          *rand.Rand
+	git          gitHost
+	repositories *resticMock
+	visitors     *visitors
+	exposure     *exposureWatch
 
-	folder    release  // the latest edit
-	password  string   // "" while a restore has left it undetermined
-	isStuck   bool     // a release that no node has room for may still be waiting
-	revisions sync.Map // the serial for each number that a client has called live
+	folder     release // the latest edit
+	password   string  // "" while a restore has left it undetermined
+	backupTime time.Time
+	words      int // counts the uses of $NEW
 
-	backedUpPassword string // the password at the last backup
+	// clients has all commands that the history has run, and nextClient the mishap that awaits the next.
+	clients    []*invocation
+	nextClient clientMishap
+	// faults has the outages that are under way, and strike the outage that waits for a step of a restore.
+	faults sync.WaitGroup
+	strike atomic.Pointer[plannedStrike]
 
-	byHand map[field]handChange
+	memory stackMemory
+	// calledLive has the serial for each revision that a client has called live.
+	calledLive sync.Map
+}
+
+// clientMishap is something that happens to a command.
+type clientMishap struct {
+	diesAt     int64 // the client is killed as it sends this request
+	leaderDies int64 // the leader crashes at this point of writing its log; see host.crashAt
+	isPlanned  bool
 }
 
 // invocation is a client's process.
 type invocation struct {
-	oracle   *stackOracle
-	name     string
-	kill     context.CancelFunc
+	oracle  *stackOracle
+	name    string
+	args    []string
+	role    cluster.Grant
+	release release // in the folder as it began
+	began   time.Time
+
 	requests atomic.Int64
 	done     chan struct{}
-	err      error // valid after done
+	// These are valid after done.
+	err          error
+	took         time.Duration
+	isCutOff     bool   // the user or a mishap has ended it
+	revisionThen string // the ID of the stack's latest revision
 
 	mu     sync.Mutex
 	output strings.Builder
@@ -69,62 +98,115 @@ func (in *invocation) Write(p []byte) (int, error) {
 	return in.output.Write(p)
 }
 
+// printed returns all that the client has printed so far, including its error.
+func (in *invocation) printed() string {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.output.String()
+}
+
 func (in *invocation) wait() error {
 	<-in.done
 	return in.err
 }
 
-// commandLine is what to start a client with.
-type commandLine struct {
-	args      []string
-	host      *host               // nil for any that runs
-	diesAt    int64               // the client is killed as it sends this request; 0 for never
-	onSuccess func(output string) // called at the moment of its exit
+// is reports whether the command is one of the given ones, such as "stack rollback".
+func (in *invocation) is(commands ...string) bool {
+	words := in.args
+	if len(words) > 2 && words[0] == "--node" {
+		words = words[2:]
+	}
+	if len(words) > 3 && words[0] == "compose" && strings.HasPrefix(words[1], "-") { // see addHabits
+		words = slices.Delete(slices.Clone(words), 1, 3)
+	}
+
+	line := strings.Join(words, " ") + " "
+	return slices.ContainsFunc(commands, func(command string) bool { return strings.HasPrefix(line, command+" ") })
+}
+
+// has reports whether an argument contains one of the given texts.
+func (in *invocation) has(texts ...string) bool {
+	line := strings.Join(in.args, " ")
+	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(line, text) })
+}
+
+// isDeploy reports whether the command releases the folder to production.
+func (in *invocation) isDeploy() bool {
+	return in.is("deploy", "stack deploy", "compose up") && !in.has("--preview", "--rehearse", "--dry-run")
+}
+
+// restoresStack reports whether the command takes the code and the data back.
+func (in *invocation) restoresStack() bool {
+	return in.is("stack restore") || (in.is("stack rollback") && in.has("--with-data"))
 }
 
 // start starts a client. Once that is killed, nothing of it reaches the daemon.
-func (u *stackUser) start(c commandLine) *invocation {
-	if c.host == nil {
-		c.host = drawOne(u.rng, u.world.runningHosts()...)
+func (u *stackUser) start(role cluster.Grant, args ...string) *invocation {
+	in := &invocation{
+		oracle:  u.stackOracle,
+		name:    fmt.Sprint("client ", len(u.clients)+1),
+		args:    args,
+		role:    role,
+		release: u.folder,
+		began:   time.Now(),
+		done:    make(chan struct{}),
 	}
 
-	u.noteCommand(c.args)
-	ctx, kill := context.WithCancel(context.Background())
-	in := &invocation{
-		oracle: u.stackOracle,
-		name:   fmt.Sprintf("client %03d", u.rng.IntN(1000)),
-		kill:   kill,
-		done:   make(chan struct{}),
+	mishap, h, limit := u.nextClient, u.chooseClientHost(), commandLimit
+	u.nextClient = clientMishap{}
+	if mishap.leaderDies > 0 {
+		h = u.crashLeaderAtWrite(mishap.leaderDies)
 	}
+	if u.isBlocked() {
+		limit = userPatience
+	}
+
+	ctx, kill := context.WithTimeout(context.Background(), limit)
 	latency := time.Duration(1+u.rng.IntN(20)) * time.Millisecond
-	began, isLazy := time.Now(), u.rng.IntN(4) > 0 // most clients poll slowly, which saves much of the CPU time
 	onRequest := func() {
 		time.Sleep(latency)
-		if isLazy && time.Since(began) > 2*time.Second {
+		if time.Since(in.began) > time.Second { // slow polls save much of the CPU time
 			time.Sleep(time.Second / 2)
 		}
-		if in.requests.Add(1) == c.diesAt {
+		if in.requests.Add(1) == mishap.diesAt {
 			kill()
 		}
 	}
 
-	u.world.tracef("  %s on %s: shoal %s", in.name, c.host.name, strings.Join(c.args, " "))
+	u.world.tracef("  %s on %s, as %s: shoal %s", in.name, h.name, role, strings.Join(args, " "))
 	go func() {
 		defer close(in.done)
 		defer kill()
 
-		in.err = u.client(ctx, func() (net.Conn, error) { return c.host.dialAPI(ctx, onRequest) }, in, c.args)
-		in.err = errors.Join(in.err, ctx.Err())
-		u.world.tracef("  %s ends after %d requests: %v", in.name, in.requests.Load(), in.err)
-		if in.err == nil && c.onSuccess != nil {
-			c.onSuccess(in.output.String())
+		in.err = u.client(ctx, func() (net.Conn, error) { return h.dialAPI(ctx, role, onRequest) }, in, args)
+		if in.err != nil {
+			fmt.Fprintln(in, in.err)
 		}
+
+		in.err, in.revisionThen = errors.Join(in.err, ctx.Err()), u.findLatestRevision().ID
+		in.isCutOff, in.took = ctx.Err() != nil || mishap.isPlanned, time.Since(in.began)
+		u.world.tracef("  %s ends after %d requests; success: %v", in.name, in.requests.Load(), in.err == nil)
+		u.checkExit(in)
 	}()
 	return in
 }
 
-// dialAPI connects to the host's socket. The connection breaks when ctx is done or the daemon dies.
-func (h *host) dialAPI(ctx context.Context, onRequest func()) (net.Conn, error) {
+// chooseClientHost returns a running manager, and if possible not the one with the data, which events go for.
+func (u *stackUser) chooseClientHost() *host {
+	managers := u.world.hosts[:1]
+	if u.app.has(threeManagers) {
+		managers = slices.DeleteFunc(u.world.runningHosts(), func(h *host) bool { return h == u.findDataHost() })
+	}
+	if len(managers) == 0 {
+		return u.world.hosts[0]
+	}
+	return drawOne(u.rng, managers...)
+}
+
+func drawOne[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
+
+// dialAPI connects to the host's socket with a role. The connection breaks when ctx is done or the daemon dies.
+func (h *host) dialAPI(ctx context.Context, role cluster.Grant, onRequest func()) (net.Conn, error) {
 	proc := h.daemon()
 	if proc == nil || ctx.Err() != nil {
 		return nil, errDown
@@ -136,13 +218,16 @@ func (h *host) dialAPI(ctx context.Context, onRequest func()) (net.Conn, error) 
 		return nil, errDown
 	}
 
+	name, _, _ := strings.Cut(string(role), ":")
+	who := roles.Person{Name: name, Via: "socket", Grants: []cluster.Grant{role}}
 	conn := httppipe.Dial(&http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		onRequest()
 		if ctx.Err() != nil || proc.isDead() {
 			panic(http.ErrAbortHandler)
 		}
-		proc.api.ServeHTTP(w, r)
+		proc.api.ServeHTTP(w, r.WithContext(roles.WithPerson(r.Context(), who)))
 	})})
+
 	go func() {
 		defer conn.Close()
 
@@ -154,108 +239,75 @@ func (h *host) dialAPI(ctx context.Context, onRequest func()) (net.Conn, error) 
 	return conn, nil
 }
 
-func (u *stackUser) run(args ...string) error { return u.start(commandLine{args: args}).wait() }
+// run runs a command of the admin that is no step of the history, and returns its output.
+func (u *stackUser) run(args ...string) (string, error) {
+	mishap := u.nextClient
+	u.nextClient = clientMishap{}
+	defer func() { u.nextClient = mishap }()
 
-func (u *stackUser) mustRun(args ...string) {
-	if err := u.run(args...); err != nil {
-		u.world.failf("shoal %s: %v", strings.Join(args, " "), err)
+	in := u.start(asAdmin, args...)
+	err := in.wait()
+	return in.printed(), err
+}
+
+func (u *stackUser) mustRun(args ...string) string {
+	output, err := u.run(args...)
+	if err != nil {
+		u.reportf(ruleExpectation, "shoal %s: %v", strings.Join(args, " "), err)
 	}
+	return output
+}
+
+// addHabits returns a command line as this user types it, who knows which file is production's.
+func (u *stackUser) addHabits(args []string, folder string) []string {
+	file := "compose.yaml"
+	if u.app.has(productionFile) {
+		file = productionFileName
+	}
+
+	var fileOption []string
+	if folder != "" || u.app.has(productionFile) {
+		fileOption = []string{"-f", filepath.Join(folder, file)}
+	}
+
+	switch {
+	case args[0] == "deploy" && u.app.has(swarmFile):
+		options := []string{"--wait", "--prune", "--resolve-image=changed", "-c", filepath.Join(folder, file)}
+		return slices.Concat([]string{"stack", "deploy"}, options, args[1:], []string{stackName})
+	case args[0] == "deploy":
+		return slices.Concat(args, []string{"--prune"}, fileOption)
+	case args[0] == "env" && u.app.has(swarmFile): // the file has no name
+		return slices.Concat(args, []string{"-p", stackName})
+	case args[0] == "compose" && u.app.has(swarmFile):
+		return slices.Concat(args[:1], []string{"-p", stackName}, args[1:])
+	case args[0] == "compose":
+		return slices.Concat(args[:1], fileOption, args[1:])
+	}
+	return args
 }
 
 // writeFile writes a file of the user's, and returns its path.
 func (u *stackUser) writeFile(name string, data []byte) string {
 	path := filepath.Join(u.world.opts.Dir, "user", name)
-	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600)); err != nil {
-		u.world.failf("%v", err)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, data, 0o644)); err != nil {
+		u.reportf(ruleExpectation, "%v", err)
 	}
 	return path
 }
 
-var liveLine = regexp.MustCompile(`Revision (\d+) is live`)
-
-// writeFolder writes the files of a release, and returns the path of its Compose file.
-func (u *stackUser) writeFolder(r release) string {
-	text, err := u.app.writeCompose(r)
+// writeFolder writes the latest edit into a folder of the user's, and returns its path. "" is the folder in which the
+// user runs commands.
+func (u *stackUser) writeFolder(name string) string {
+	files, err := u.app.listFiles(u.folder, u.hostFolder())
 	if err != nil {
-		u.world.failf("%v", err)
+		u.reportf(ruleExpectation, "%v", err)
 	}
 
-	u.writeFile(fmt.Sprint(r.Serial, "/page"), fmt.Append(nil, r.Serial))
-	return u.writeFile(fmt.Sprint(r.Serial, "/compose.yaml"), text)
+	name = filepath.Join(cmp.Or(name, "work"), stackName)
+	for path, data := range files {
+		u.writeFile(filepath.Join(name, path), data)
+	}
+	return filepath.Join(u.world.opts.Dir, "user", name)
 }
 
-// prepareDeploy returns the command that deploys a release, and checks that its success is true.
-func (u *stackUser) prepareDeploy(r release) commandLine {
-	file := u.writeFolder(r)
-	args := []string{"deploy", "-p", stackName, "-f", file}
-	if u.app.IsSwarmFile {
-		args = []string{"stack", "deploy", "--wait", "--resolve-image=changed", "-c", file, stackName}
-	}
-
-	timeout := rolloutTimeout
-	if r.IsTooBig {
-		timeout = 40 * time.Second
-	}
-
-	u.world.tracef("  release %+v, which %s", r, u.traitOf(r.Code))
-	began := time.Now()
-	check := func(output string) {
-		if !u.hasRunSince(r.Serial, began) {
-			u.world.failf("the deploy of release %d succeeds, but it has not run; %s does", r.Serial, u.observe())
-		}
-
-		if said := liveLine.FindStringSubmatch(output); said != nil {
-			if other, _ := u.revisions.LoadOrStore(said[1], r.Serial); other != r.Serial {
-				u.world.failf("%q is said of releases %d and %d", said[0], other, r.Serial)
-			}
-		}
-	}
-	return commandLine{args: append(args, "--prune", "--timeout", timeout.String()), onSuccess: check}
-}
-
-func (u *stackUser) startDeploy(r release) *invocation { return u.start(u.prepareDeploy(r)) }
-
-// awaitCalm waits until the swarm has finished what it was told, and returns what it then serves.
-func (u *stackUser) awaitCalm() serving {
-	const calmPeriod = 7 * time.Second // longer than a restart's delay
-
-	began, calmSince := time.Now(), time.Now()
-	for seen := ""; time.Since(calmSince) < calmPeriod; time.Sleep(time.Second) {
-		work, now := findWork(u.world.snapshot()), u.observe().String()
-		if u.isStuck && time.Since(began) > 30*time.Second {
-			work = ""
-		}
-		if work != "" || now != seen {
-			calmSince, seen = time.Now(), now
-		}
-
-		if time.Since(began) > rolloutTimeout {
-			u.world.failf("no calm after %v: %s; %s runs", rolloutTimeout, work, now)
-			break
-		}
-	}
-
-	return u.observe()
-}
-
-// findWork returns what the swarm is still working on, or "".
-func findWork(snap *store.Snapshot) string {
-	if s, ok := store.Get[*cluster.Stack](snap, stackName); ok && s.IsRollingOut() {
-		return fmt.Sprintf("revision %d is %s", s.Latest().Number, s.Latest().State)
-	}
-
-	for n := range store.List[*cluster.Node](snap) {
-		if n.Status.State != swarm.NodeStateReady {
-			return fmt.Sprintf("node %s is %s", n.Description.Hostname, n.Status.State)
-		}
-	}
-
-	for s := range store.List[*cluster.Service](snap) {
-		status := cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{})
-		if status.State == swarm.UpdateStateUpdating || status.State == swarm.UpdateStateRollbackStarted {
-			return fmt.Sprintf("service %s: %s", s.Spec.Name, status.Message)
-		}
-	}
-
-	return ""
-}
+func (u *stackUser) hostFolder() string { return filepath.Join(u.world.opts.Dir, "srv") }

@@ -9,10 +9,11 @@
 //
 // With runOptions.Volumes, the hosts also run keepers on real folders, to test that no last copy of data is lost.
 //
-// [CheckRandomStack] has the real client deploy an application (stackapp.go) through random steps (stacksteps.go), and
-// compares what it says (stackuser.go) with the containers that run (stackoracle.go). Its test is in cmd/shoal.
-// [CheckRandomStackWithData] adds the steps that put data at risk (stackdatasteps.go), which stackdata.go judges.
-// [CheckSiteStates] puts the real edge before a stack, and crosses its states with events (crossing.go).
+// The files stack*.go are the world in which the real client, the real edge and an application's programs meet. A
+// history (stackhistory.go) is a text with one step on a line: a command of the client, an edit of the user's folder,
+// or an event (stacksteps.go). The application (stackapp.go) has programs that listen, connect and write
+// (stackprograms.go), and visitors (stackvisitors.go). After each step an oracle checks the rules of stackfindings.go.
+// [CheckWalk] crosses states, commands and ways back (stackwalk.txt). The tests are in cmd/shoal, which has the client.
 //
 // A run must be inside a testing/synctest bubble. A seed always yields the same schedule, but goroutine order within
 // one instant varies, so a failure may take several runs to reproduce.
@@ -26,7 +27,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/netip"
 	"strings"
 	"sync"
 	"time"
@@ -53,12 +53,13 @@ type runOptions struct {
 	Volumes bool
 	// StartsFirst means that some service is start-first, so that a slot may have two containers.
 	StartsFirst bool
-	// WrapEngine, if set, returns the engine that a daemon gets in place of its host's.
-	WrapEngine func(machineEngine) node.Engine
-	// ListSockets, if set, returns the listeners of a container on a host.
-	ListSockets func(e machineEngine, pid int) ([]netip.AddrPort, error)
-	// ServeTask, if set, gives each host the real edge, and answers the requests that reach a running container.
-	ServeTask func(*host, container.Summary, http.ResponseWriter, *http.Request)
+	// Equip, if set, changes the machine that a daemon gets. It must not call the host's methods.
+	Equip func(*host, *node.Machine)
+	// MountDisks, if set, is called at each boot of a host, before its volumes are opened.
+	MountDisks func(*host) error
+	// AcceptRequests, if set, gives each host the real edge. It returns the handler for a connection to a port of a
+	// running container, or nil to refuse the connection.
+	AcceptRequests func(c container.Summary, port uint16) http.Handler
 	// RunChild, if set, does the work of the process that deploys from Git.
 	RunChild func(context.Context, child.Call) error
 	// Log receives the daemons' logs. It may be nil.

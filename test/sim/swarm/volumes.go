@@ -26,6 +26,12 @@ func (h *host) openVolumes() {
 	if !h.world.opts.Volumes {
 		return
 	}
+
+	if mount := h.world.opts.MountDisks; mount != nil {
+		if err := mount(h); err != nil {
+			h.world.failf("mounting the disks of %s: %v", h.name, err)
+		}
+	}
 	if err := h.engine.OpenVolumes(h.volumesDir()); err != nil {
 		h.world.failf("opening the volumes of %s: %v", h.name, err)
 	}
