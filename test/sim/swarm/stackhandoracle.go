@@ -135,6 +135,8 @@ func (u *stackUser) checkHandChanges(v verdict) {
 			u.checkCommand(command, v.state)
 		}
 	case in == nil: // no result is determined
+	case in.err != nil && strings.Contains(v.output, "Rolling back to revision"): // it has failed, and was not refused
+		u.memory.hasUnknownChanges = true
 	case in.has("--dry-run"), in.role == asViewer, in.err != nil && command != "" && !v.hasNewRevision():
 		u.checkNothingChanged("a refusal or a dry run", v.state)
 	case in.err == nil && command != "":
