@@ -45,6 +45,9 @@ type Checkpoint struct {
 	// IsDefault means that no label has asked for it. The node takes it only if that is cheap, and deletes it when the
 	// disk runs short. It needs [Level7].
 	IsDefault bool `json:",omitempty"`
+	// IsForSettings means that the revision Before has changed no more than [NewSettings]. Such checkpoints are the first
+	// to go at the limit of their number. It is a hint of [Level8].
+	IsForSettings bool `json:",omitempty"`
 	// BeforeStartOf is the ID of a service if this is a start copy, and no restore point. The node completes such a copy
 	// between the end of the service's old task and the start of its new one. It lasts only as long as its rollout, and
 	// needs [Level7]. See ADR 121.

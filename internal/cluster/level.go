@@ -41,6 +41,8 @@ const (
 	// states of restore points, default checkpoints, short leases, sleep, maintenance, the sign-in before a site,
 	// and standby clusters.
 	Level7 = 7
+	// Level8 adds what is new in version 0.7.0: the evidence on a failed release, and the records of a volume's versions.
+	Level8 = 8
 )
 
 // FeatureLevel returns the highest feature level that the node supports.

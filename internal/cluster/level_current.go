@@ -3,7 +3,7 @@
 package cluster
 
 // Level is the highest feature level that this version supports.
-const Level = Level7
+const Level = Level8
 
 // next is a placeholder for the fields that the next version adds to the Swarm record; see level_next.go.
 type next struct{}

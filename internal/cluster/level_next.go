@@ -3,7 +3,7 @@
 package cluster
 
 // Level is the feature level of a mock future version for upgrade tests, which adds a field to the Swarm record.
-const Level = Level7 + 1
+const Level = Level8 + 1
 
 // next holds the fields that the next version adds to the Swarm record.
 type next struct {

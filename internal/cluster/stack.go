@@ -153,6 +153,9 @@ type Outcome struct {
 	// SetAside names the data that unvisited tasks had changed, and that the rollback has replaced with start copies. It
 	// is a hint of [Level7].
 	SetAside []string `json:",omitempty"`
+	// LeftDataAlone means that it has failed, and that its tasks and hooks are known to have left nothing in a volume, and
+	// not to have connected to a service that has one. It is a hint of [Level8].
+	LeftDataAlone bool `json:",omitempty"`
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
 	// hint of [Level6].
 	Migrated []string `json:",omitempty"`

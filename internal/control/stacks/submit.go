@@ -212,6 +212,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level7) })
+		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level8) })
 	}
 
 	sub.whyMigrate = sub.findReasonToMigrate(before)

@@ -197,6 +197,7 @@ func (d draft) writeVariables(ctx context.Context, record *cluster.Variables) er
 	if !d.m.IsFork() {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(level) })
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level7) })
+		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level8) })
 	}
 	return d.m.Update(ctx, func(tx *store.Tx) error {
 		tx.Write(store.PutSpec(record))

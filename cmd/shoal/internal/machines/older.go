@@ -22,6 +22,7 @@ var firstWithLevel = map[int]string{
 	cluster.Level5: "0.4.0-dev",
 	cluster.Level6: "0.5.0-dev",
 	cluster.Level7: "0.6.0-dev",
+	cluster.Level8: "0.7.0-dev",
 }
 
 // featureLevel returns the highest level that the source's version supports, of those that this client knows.

@@ -1,0 +1,41 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
+)
+
+func TestCompareProgram(t *testing.T) {
+	type container = swarm.ContainerSpec
+	digest := func(digit string) string { return "@sha256:" + strings.Repeat(digit, 64) }
+	newTemplate := func() *swarm.TaskSpec {
+		return &swarm.TaskSpec{ContainerSpec: &container{Image: "app:1" + digest("a"), Mounts: []mount.Mount{
+			{Type: mount.TypeImage, Source: "files@sha256:01", Target: "/app"},
+			{Type: mount.TypeImage, Source: "files@sha256:02", Target: "/etc/app.conf"},
+		}}}
+	}
+
+	for name, test := range map[string]struct {
+		edit func(*container)
+		want ProgramChange
+	}{
+		"the host name":            {func(c *container) { c.Hostname = "a" }, SameProgram},
+		"another tag of the image": {func(c *container) { c.Image = "app:stable" + digest("a") }, SameProgram},
+		"a variable":               {func(c *container) { c.Env = []string{"VERSION=2"} }, NewSettings},
+		"the command":              {func(c *container) { c.Args = []string{"serve"} }, NewSettings},
+		"a config":                 {func(c *container) { c.Configs = []*swarm.ConfigReference{{}} }, NewSettings},
+		"a single mounted file":    {func(c *container) { c.Mounts[1].Source = "files@sha256:03" }, NewSettings},
+		"a mounted folder":         {func(c *container) { c.Mounts[0].Source = "files@sha256:03" }, NewCode},
+		"a folder less":            {func(c *container) { c.Mounts = c.Mounts[1:] }, NewCode},
+		"the image":                {func(c *container) { c.Image = "app:1" + digest("b") }, NewCode},
+	} {
+		after := newTemplate()
+		test.edit(after.ContainerSpec)
+		if got := CompareProgram(newTemplate(), after, "/etc/app.conf"); got != test.want {
+			t.Errorf("after a change of %s: got %d, want %d", name, got, test.want)
+		}
+	}
+}
