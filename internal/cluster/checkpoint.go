@@ -28,7 +28,7 @@ type Checkpoint struct {
 	// ID is shared by the checkpoints that one deploy takes of a stack's volumes.
 	ID    string
 	Stack string
-	// Node is the ID of the node that has the copy.
+	// Node is the ID of the node that has the copy. After a failover, that is a former primary node.
 	Node string
 	// Revision and RevisionID identify the last live revision, to which the data belongs.
 	Revision   int
@@ -66,6 +66,33 @@ type Checkpoint struct {
 // MayPrecedeDamage reports whether the deploy that took the checkpoint may have changed the data although its revision
 // stayed the last live one. Later checkpoints of that revision then hold the changes.
 func (c Checkpoint) MayPrecedeDamage() bool { return c.HasMigration || c.PrecedesFailure }
+
+// DeletedCheckpoint describes a [Checkpoint] that is gone before its time.
+type DeletedCheckpoint struct {
+	// These are the checkpoint's.
+	ID       string
+	Stack    string
+	Revision int
+	Before   int
+	AskedAt  time.Time
+	Keep     time.Duration
+
+	// Cause is a clause such as "its node has deleted it to free disk space".
+	Cause string
+}
+
+// AsDeleted returns what is remembered of the checkpoint after its early deletion.
+func (c Checkpoint) AsDeleted(cause string) DeletedCheckpoint {
+	return DeletedCheckpoint{
+		ID:       c.ID,
+		Stack:    c.Stack,
+		Revision: c.Revision,
+		Before:   c.Before,
+		AskedAt:  c.AskedAt,
+		Keep:     c.Keep,
+		Cause:    cause,
+	}
+}
 
 // StackState is what a stack ran when its data was copied or set aside, as far as that differs from its last live
 // revision: after changes by hand, rotations, and what failed revisions have left. It needs [Level7]. See ADR 117.
@@ -116,9 +143,17 @@ type CheckpointReport struct {
 // IsComplete reports whether the node has the copy.
 func (r CheckpointReport) IsComplete() bool { return !r.At.IsZero() && r.Err == "" }
 
-// CheckpointReport returns what the primary node has reported of a checkpoint, or the zero value.
+// CheckpointNode returns the ID of the node that has a checkpoint, or that of the primary node if the record lacks it.
+func (v *Volume) CheckpointNode(id string) string {
+	if i := slices.IndexFunc(v.Checkpoints, func(c Checkpoint) bool { return c.ID == id }); i >= 0 {
+		return v.Checkpoints[i].Node
+	}
+	return v.Home
+}
+
+// CheckpointReport returns what a checkpoint's node has reported of it, or the zero value.
 func (v *Volume) CheckpointReport(id string) CheckpointReport {
-	return v.Reports[v.Home].Checkpoint(id)
+	return v.Reports[v.CheckpointNode(id)].Checkpoint(id)
 }
 
 // Checkpoint returns the node's result for a checkpoint, or the zero value.

@@ -54,8 +54,11 @@ type Volume struct {
 	Stuck string `json:",omitempty"`
 	// Former lists the earlier homes that may still have their data.
 	Former []FormerHome `json:",omitempty"`
-	// Checkpoints lists the checkpoints that the home should take and keep, oldest first. It needs [Level6].
+	// Checkpoints lists the checkpoints that nodes should take and keep, oldest first. It needs [Level6].
 	Checkpoints []Checkpoint `json:",omitempty"`
+	// DeletedCheckpoints lists those that were taken out of Checkpoints early, until they would have expired. It is a
+	// hint of [Level8].
+	DeletedCheckpoints []DeletedCheckpoint `json:",omitempty"`
 	// HasCheckpointsOff means that `volume update` has set the checkpoints' duration to zero, so there are no default
 	// checkpoints either. It is a hint of [Level7].
 	HasCheckpointsOff bool `json:",omitempty"`
@@ -94,7 +97,7 @@ const (
 	SourceBackup MoveSource = "backup" // a restore, whose target may be the home
 
 	// These two are for a [DataRestore], and need [Level6].
-	SourceCheckpoint MoveSource = "checkpoint" // one of the home's checkpoints
+	SourceCheckpoint MoveSource = "checkpoint" // one of the target's checkpoints
 	SourceEmpty      MoveSource = "empty"      // no files
 
 	// SourceAside is the data of an earlier epoch, which the target has set aside. It needs [Level7].
@@ -185,6 +188,9 @@ type VolumeReport struct {
 	// CopyErr is why the latest attempt to copy failed. DiskFault means that the cause is this node's disk.
 	CopyErr   string `json:",omitempty"`
 	DiskFault bool   `json:",omitempty"`
+	// IsObstructed means that a node with a copy cannot take the volume over, because a user's disk is mounted in its
+	// place there, and has other files. It is a hint of [Level8].
+	IsObstructed bool `json:",omitempty"`
 
 	// Move is the ID of the move that Done, Pause and MoveErr refer to.
 	Move string `json:",omitempty"`
@@ -197,7 +203,7 @@ type VolumeReport struct {
 
 	// Aside lists the data of earlier epochs that the node keeps.
 	Aside []AsideData `json:",omitempty"`
-	// Checkpoints has the results for [Volume.Checkpoints] of the home, or of a move's target that has fetched them.
+	// Checkpoints has the results for those of [Volume.Checkpoints] that the node has taken, or has fetched in a move.
 	Checkpoints []CheckpointReport `json:",omitempty"`
 
 	Backup BackupState `json:"Backup,omitzero"`
@@ -250,6 +256,9 @@ func (v *Volume) Nodes() []string {
 	}
 	for _, f := range v.Former {
 		nodes = append(nodes, f.Node)
+	}
+	for _, c := range v.Checkpoints {
+		nodes = append(nodes, c.Node)
 	}
 
 	slices.Sort(nodes)

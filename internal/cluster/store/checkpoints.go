@@ -2,11 +2,13 @@ package store
 
 import (
 	"iter"
+	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
 )
 
 // RestorableCheckpoints returns the checkpoints to which a stack can go back, once for each volume that has them.
+// A volume whose checkpoint is on a former primary node has to move back there.
 func (s *Snapshot) RestorableCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.Checkpoint] {
 	return func(yield func(*cluster.Volume, cluster.Checkpoint) bool) {
 		for v := range List[*cluster.Volume](s) {
@@ -15,9 +17,31 @@ func (s *Snapshot) RestorableCheckpoints(stack string) iter.Seq2[*cluster.Volume
 					continue
 				}
 
-				hasCopy := c.IsTaken && c.Node == v.Home && v.CheckpointReport(c.ID).IsComplete()
+				hasCopy := c.IsTaken && v.CheckpointReport(c.ID).IsComplete()
 				_, hasRevision := Get[*cluster.Config](s, c.RevisionID)
 				if hasCopy && hasRevision && !yield(v, c) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// DeletedCheckpoints returns the checkpoints of a stack that are gone before their time, once for each volume that has
+// lost them. Each is returned until it would have expired.
+func (s *Snapshot) DeletedCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.DeletedCheckpoint] {
+	return func(yield func(*cluster.Volume, cluster.DeletedCheckpoint) bool) {
+		for v := range List[*cluster.Volume](s) {
+			// One that its node lacks stays in the record, because it may be on a disk that returns.
+			deleted := slices.Clone(v.DeletedCheckpoints)
+			for _, c := range v.Checkpoints {
+				if cause := v.CheckpointReport(c.ID).Err; c.IsTaken && cause != "" {
+					deleted = append(deleted, c.AsDeleted(cause))
+				}
+			}
+
+			for _, c := range deleted {
+				if c.Stack == stack && !yield(v, c) {
 					return
 				}
 			}

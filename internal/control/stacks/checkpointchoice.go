@@ -148,7 +148,7 @@ func describeCheckpoints(snap *store.Snapshot, stack *cluster.Stack) (list []sho
 			shown.At, shown.Took = cmp.Or(shown.At, report.At), max(shown.Took, report.Took)
 			shown.Volumes = append(shown.Volumes, shoalapi.RestoredVolume{
 				Name:   v.Name,
-				Node:   homes.Hostname(snap, v.Home),
+				Node:   homes.Hostname(snap, v.CheckpointNode(c.ID)),
 				Source: cluster.SourceCheckpoint,
 				At:     report.At,
 				Size:   report.Size,
@@ -239,9 +239,11 @@ func findCheckpointPoint(snap *store.Snapshot, stack *cluster.Stack, r shoalapi.
 		}
 
 		report := v.CheckpointReport(c.ID)
+		p.notes = append(p.notes, describeMoveBack(snap, v, v.CheckpointNode(c.ID))...)
 		p.volumes = append(p.volumes, pointVolume{
 			name:       v.Name,
 			id:         v.ID,
+			node:       v.CheckpointNode(c.ID),
 			checkpoint: c.ID,
 			at:         report.At,
 			size:       report.Size,

@@ -272,12 +272,8 @@ func judgeCheckpoint(
 func (d draft) acceptCheckpoint(stage *cluster.CheckpointStage, volumes []string) {
 	stage.IsDone = true
 	for _, id := range volumes {
-		d.editVolume(id, func(v *cluster.Volume) {
-			evicted := homes.ListEvicted(v, slices.Contains(stage.Defaults, id))
-			v.Checkpoints = slices.DeleteFunc(v.Checkpoints, func(c cluster.Checkpoint) bool {
-				return slices.Contains(evicted, c)
-			})
-		})
+		isDefault := slices.Contains(stage.Defaults, id)
+		d.editVolume(id, func(v *cluster.Volume) { homes.EvictCheckpoints(d.snapshot(), v, isDefault) })
 	}
 	d.editCheckpoints(stage.ID, volumes, func(c *cluster.Checkpoint) { c.IsTaken = true })
 }

@@ -85,10 +85,6 @@ func describeMoveBack(snap *store.Snapshot, v *cluster.Volume, node string) []st
 
 	from := homes.Hostname(snap, v.Home)
 	note := fmt.Sprintf("%s moves from %s back to %s, which has that data.", v.Name, from, homes.Hostname(snap, node))
-	if len(v.Checkpoints) > 0 {
-		note += " Its checkpoints on " + from + " are lost. To keep them, move it first: 'shoal volume move " +
-			v.Name + " " + homes.Hostname(snap, node) + "'."
-	}
 	return []string{note}
 }
 

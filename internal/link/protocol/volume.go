@@ -33,6 +33,9 @@ type Volume struct {
 	// stack has been used since the last backup, and so will wake for the next one.
 	IsAsleep   bool `json:",omitempty"`
 	HasNewData bool `json:",omitempty"`
+	// UsedUntil is set for a node with a copy while the volume's stack sleeps. It is when a task may last have written,
+	// in swarm time. A node whose copy is older renews it at once.
+	UsedUntil time.Time `json:",omitzero"`
 	// ScaledAway means that the service runs with fewer replicas than it did, and no longer with this one.
 	ScaledAway bool `json:",omitempty"`
 	// Images is set for the target of a planned move, which fetches them before any task stops. It is also set for a

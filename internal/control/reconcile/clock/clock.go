@@ -203,6 +203,9 @@ func (c *corrector) correctVolume(v *cluster.Volume) {
 	for i := range v.Checkpoints {
 		c.event(&v.Checkpoints[i].AskedAt)
 	}
+	for i := range v.DeletedCheckpoints {
+		c.event(&v.DeletedCheckpoints[i].AskedAt)
+	}
 	for i := range v.Former {
 		c.event(&v.Former[i].StoppedAt)
 	}

@@ -18,8 +18,19 @@ const (
 
 // pruneCheckpoints takes the checkpoints that are no longer needed out of a record, upon which their node deletes them.
 func (b *planBuilder) pruneCheckpoints(v *cluster.Volume) {
+	b.pruneDeletedCheckpoints(v)
 	if len(v.Checkpoints) == 0 {
 		return
+	}
+
+	// A former primary node keeps its checkpoints, also while it is down, for as long as it is a member.
+	for _, c := range v.Checkpoints {
+		if c.IsTaken && c.Node != v.Home && b.hasLeft(c.Node) {
+			b.addGroup("volume "+v.Name+": a checkpoint's node has left", b.edit(v.ID, func(v *cluster.Volume) {
+				homes.DeleteCheckpointEarly(b.snap, v, c, "its node has left the swarm")
+			}))
+			return
+		}
 	}
 
 	retained := b.chooseCheckpoints(v)
@@ -30,6 +41,18 @@ func (b *planBuilder) pruneCheckpoints(v *cluster.Volume) {
 	if slices.ContainsFunc(v.Checkpoints, isUnneeded) {
 		b.addGroup("volume "+v.Name+": a checkpoint is no longer needed", b.edit(v.ID, func(v *cluster.Volume) {
 			v.Checkpoints = slices.DeleteFunc(v.Checkpoints, isUnneeded)
+		}))
+	}
+}
+
+// pruneDeletedCheckpoints forgets the early deletions of checkpoints that would be gone by now in any case.
+func (b *planBuilder) pruneDeletedCheckpoints(v *cluster.Volume) {
+	isOver := func(c cluster.DeletedCheckpoint) bool {
+		return b.stack(c.Stack) == nil || b.hasPassed(c.AskedAt.Add(c.Keep))
+	}
+	if slices.ContainsFunc(v.DeletedCheckpoints, isOver) {
+		b.addGroup("volume "+v.Name+": a deleted checkpoint has expired", b.edit(v.ID, func(v *cluster.Volume) {
+			v.DeletedCheckpoints = slices.DeleteFunc(v.DeletedCheckpoints, isOver)
 		}))
 	}
 }
@@ -57,7 +80,7 @@ func (b *planBuilder) chooseCheckpoints(v *cluster.Volume) map[string]bool {
 
 	usable := slices.DeleteFunc(slices.Clone(v.Checkpoints), func(c cluster.Checkpoint) bool {
 		_, hasRevision := store.Get[*cluster.Config](b.snap, c.RevisionID)
-		return !c.IsTaken || c.Node != v.Home || !hasRevision
+		return !c.IsTaken || !hasRevision
 	})
 
 	// A label that is merely absent may have gone with a rollback, so the checkpoints last for their time.
@@ -125,7 +148,14 @@ func (b *planBuilder) handOverCheckpoints(v *cluster.Volume) {
 		i := slices.IndexFunc(v.Checkpoints, func(c cluster.Checkpoint) bool { return c.ID == carried.ID })
 		if v.Reports[v.Moving.To].Checkpoint(carried.ID).IsComplete() {
 			v.Checkpoints[i].Node = v.Moving.To
-		} else if b.snap.ManagersSupport(cluster.Level7) {
+			continue
+		}
+
+		problem, _ := b.findCarryProblem(v, carried)
+		cause := fmt.Sprintf("it could not move to %s with the volume: %.200s",
+			homes.Hostname(b.snap, v.Moving.To), problem)
+		homes.DeleteCheckpointEarly(b.snap, v, carried, cause)
+		if b.snap.ManagersSupport(cluster.Level7) {
 			v.Moving.LostCheckpoints++
 		}
 	}

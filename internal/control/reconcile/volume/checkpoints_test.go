@@ -28,7 +28,9 @@ func TestWhichCheckpointsStay(t *testing.T) {
 		{"turned off", "0", "1:2 2:1", ""},
 		{"its revision is gone", "24h", "9:2 2:1", "2:1"},
 		{"its deploy has ended first", "24h", "1:2 2:1-unfinished", "1:2"},
-		{"the volume has moved", "24h", "1:2-elsewhere 2:1", "2:1"},
+		{"the volume has failed over", "24h", "1:2-elsewhere 2:1", "1:2-elsewhere 2:1"},
+		{"its node has left", "24h", "1:2-left 2:1", "2:1"},
+		{"variables do not displace a release's", "24h", "1:99 2:2-settings 3:1-settings", "1:99 2:2-settings 3:1-settings"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			labels := map[string]string{cluster.LabelCheckpoint: test.label}
@@ -72,11 +74,11 @@ func TestCheckpointsOutlastAVolumeUpdate(t *testing.T) {
 	}
 }
 
-// raiseToLevel7 upgrades the swarm and its nodes.
-func (f fixture) raiseToLevel7() {
-	plantest.Change(f.Swarm, f.Store.Snapshot().Swarm().Key(), func(sw *cluster.Swarm) { sw.Level = cluster.Level7 })
+// raiseTo upgrades the swarm and its nodes.
+func (f fixture) raiseTo(level int) {
+	plantest.Change(f.Swarm, f.Store.Snapshot().Swarm().Key(), func(sw *cluster.Swarm) { sw.Level = level })
 	for n := range store.List[*cluster.Node](f.Store.Snapshot()) {
-		plantest.Change(f.Swarm, n.ID, func(n *cluster.Node) { n.Level = cluster.Level7 })
+		plantest.Change(f.Swarm, n.ID, func(n *cluster.Node) { n.Level = level })
 	}
 }
 
@@ -92,7 +94,7 @@ func TestMoveTakesCheckpointsAlong(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f := newDatabase(t)
-			f.raiseToLevel7()
+			f.raiseTo(cluster.Level7)
 			f.Put(&cluster.Config{Config: swarm.Config{ID: "1"}})
 
 			result := cluster.CheckpointReport{ID: "1:2", At: f.Now}
@@ -121,6 +123,34 @@ func TestMoveTakesCheckpointsAlong(t *testing.T) {
 	}
 }
 
+func TestEarlyDeletionIsRememberedUntilTheExpiry(t *testing.T) {
+	f := newDatabase(t)
+	f.raiseTo(cluster.Level8)
+	f.Put(&cluster.Config{Config: swarm.Config{ID: "1"}})
+	f.Put(&cluster.Stack{ID: "shop"})
+
+	reclaimed := cluster.CheckpointReport{ID: "1:1", Err: "no room"}
+	f.report(f.volume(), "a", cluster.VolumeReport{Checkpoints: []cluster.CheckpointReport{reclaimed}})
+	plantest.Change(f.Swarm, f.volume().ID, func(v *cluster.Volume) {
+		v.Checkpoints = []cluster.Checkpoint{f.parseCheckpoint("1:2-left"), f.parseCheckpoint("1:1")}
+		v.Checkpoints[0].Stack, v.Checkpoints[1].Stack = "shop", "shop"
+	})
+
+	for _, want := range []string{"[its node has left the swarm no room]", "[]"} {
+		f.run()
+
+		var causes []string
+		for _, c := range f.Store.Snapshot().DeletedCheckpoints("shop") {
+			causes = append(causes, c.Cause)
+		}
+		if got := fmt.Sprint(causes); got != want {
+			t.Errorf("got the causes %s, want %s", got, want)
+		}
+
+		f.Now = f.Now.Add(24 * time.Hour)
+	}
+}
+
 func (f fixture) parseCheckpoint(id string) cluster.Checkpoint {
 	revision, rest, _ := strings.Cut(id, ":")
 	hours, special, _ := strings.Cut(rest, "-")
@@ -139,8 +169,13 @@ func (f fixture) parseCheckpoint(id string) cluster.Checkpoint {
 		AskedAt:      f.Now.Add(-age),
 		Keep:         24 * time.Hour,
 	}
-	if special == "elsewhere" {
+	switch special {
+	case "elsewhere":
 		c.Node = "b"
+	case "left":
+		c.Node = "gone"
+	case "settings":
+		c.IsForSettings, c.HasMigration = true, false
 	}
 	return c
 }

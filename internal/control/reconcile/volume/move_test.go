@@ -276,7 +276,7 @@ func TestRecoveryWaitsForTheLease(t *testing.T) {
 func TestShortLeaseCountsOnceTheHomeHasConfirmedIt(t *testing.T) {
 	for confirmed, want := range map[time.Duration]string{10 * time.Second: "b", 0: "a"} {
 		f := newDatabase(t, protected("1", "10s"))
-		f.raiseToLevel7()
+		f.raiseTo(cluster.Level7)
 		f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
 		f.report(f.volume(), "a", cluster.VolumeReport{Lease: f.volume().Lease, ShortLease: confirmed})
 
