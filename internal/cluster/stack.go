@@ -156,6 +156,10 @@ type Outcome struct {
 	// LeftDataAlone means that it has failed, and that its tasks and hooks are known to have left nothing in a volume, and
 	// not to have connected to a service that has one. It is a hint of [Level8].
 	LeftDataAlone bool `json:",omitempty"`
+	// KeptImages has, by service, the images of earlier failed revisions that have stayed in place of its own. Pruned
+	// names its services that such a revision has removed, and that have stayed away. Both are hints of [Level8].
+	KeptImages map[string]string `json:",omitempty"`
+	Pruned     []string          `json:",omitempty"`
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
 	// hint of [Level6].
 	Migrated []string `json:",omitempty"`

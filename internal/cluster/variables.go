@@ -157,6 +157,8 @@ type VariableUse struct {
 	// --env-file.
 	Committed  []File   `json:",omitempty"`
 	GivenFiles []string `json:",omitempty"`
+	// Images holds the variables that have chosen an image, with those that they refer to. It is a hint of [Level8].
+	Images []ImageVariable `json:",omitempty"`
 	// CommitID is the value of ${SHOAL_COMMIT}, if the files use it.
 	CommitID string `json:",omitempty"`
 
@@ -312,7 +314,12 @@ func (s VariableSet) ChangedSince(use VariableUse) (changed []VariableID) {
 			changed = append(changed, id)
 		}
 	}
-	return changed
+
+	// A rollback stores an earlier value as a new change.
+	return slices.DeleteFunc(changed, func(id VariableID) bool {
+		had, choosesImage := use.FindImageVariable(id)
+		return choosesImage && s.Matches(had)
+	})
 }
 
 func (s *VariableSet) put(v Variable) {

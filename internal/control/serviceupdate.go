@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -12,6 +13,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // UpdateOptions holds the options of [Control.UpdateService].
@@ -87,8 +90,33 @@ func (c *Control) UpdateService(
 	warnings, err := m.updateService(ctx, ref, version, spec, opts, found)
 	if err == nil && old != nil {
 		warnings = append(warnings, warnOfOperatorObjects(before, m.Store.Snapshot(), old.ID)...)
+		warnings = append(warnings, warnOfSkippedCheckpoint(m.Store.Snapshot(), old)...)
 	}
 	return &swarm.ServiceUpdateResponse{Warnings: append([]string{}, warnings...)}, err
+}
+
+// warnOfSkippedCheckpoint names the volumes with [cluster.LabelCheckpoint] on which an update of a single service starts
+// other code. Only the rollout of a whole stack can take a checkpoint. snap has the updated service.
+func warnOfSkippedCheckpoint(snap *store.Snapshot, old *cluster.Service) []string {
+	s, exists := store.Get[*cluster.Service](snap, old.ID)
+	if !exists || cluster.CompareProgram(&old.Spec.TaskTemplate, &s.Spec.TaskTemplate) != cluster.NewCode {
+		return nil
+	}
+
+	var names []string
+	for name, m := range homes.Mounts(homes.NextTask(s, 1)) {
+		records := slices.Collect(snap.VolumesByName(name))
+		isLabelled := slices.ContainsFunc(records, func(v *cluster.Volume) bool { return v.Settings.Checkpoint > 0 })
+		if isLabelled && !m.ReadOnly && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+
+	return []string{fmt.Sprintf("%s starts other code without a checkpoint of %s, despite %s: "+
+		"only 'shoal deploy' and 'shoal stack deploy' take one", s.Spec.Name, text.List(names), cluster.LabelCheckpoint)}
 }
 
 // updateService writes an update whose spec is valid.

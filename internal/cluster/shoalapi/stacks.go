@@ -135,6 +135,8 @@ type Submitted struct {
 	// with a migration, if none of them gets one.
 	Checkpointed []string `json:",omitempty"`
 	Unprotected  []string `json:",omitempty"`
+	// PlanNotes are sentences for the plan: which data gets a checkpoint and which does not, and what a rollback undoes.
+	PlanNotes []string `json:",omitempty"`
 	// EvictedCheckpoints has the numbers of the revisions whose checkpoints make room for the new one.
 	EvictedCheckpoints []int `json:",omitempty"`
 	// OpenDatabases lists the databases' ports that the change opens to anyone, and that could be on 127.0.0.1 instead.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -18,101 +17,6 @@ const (
 	checkpointTimeout        = 45 * time.Minute
 	defaultCheckpointTimeout = 2 * time.Minute
 )
-
-func rollsOutMigration(r *cluster.Rollout) bool {
-	return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool { return c.HasSteps || c.IsAwaited })
-}
-
-// rollsOutImage reports whether a service gets another image, whose program may upgrade data by itself.
-func rollsOutImage(snap *store.Snapshot, r *cluster.Rollout) bool {
-	return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
-		if c.Spec == nil {
-			return false
-		}
-
-		s, exists := store.Get[*cluster.Service](snap, c.ID)
-		return !exists || cluster.ImageOf(cmp.Or(s.SpecInForce(), &s.Spec)) != cluster.ImageOf(c.Spec)
-	})
-}
-
-// rollsOutFiles reports whether a service gets other files from the project's folder. With a mount such as .:/app,
-// those are its program.
-func rollsOutFiles(snap *store.Snapshot, r *cluster.Rollout) bool {
-	return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
-		s, exists := store.Get[*cluster.Service](snap, c.ID)
-		if !exists || c.Spec == nil || !cluster.BehaviorOf(c.Spec.Labels).TakesCheckpoints {
-			return false
-		}
-
-		// The files reach a task as the image of a mount.
-		before := cluster.ImageRefs(&cmp.Or(s.SpecInForce(), &s.Spec).TaskTemplate)
-		after := cluster.ImageRefs(&c.Spec.TaskTemplate)
-		return !slices.Equal(slices.Collect(before), slices.Collect(after))
-	})
-}
-
-// planCheckpoint returns the checkpoint stage of a rollout, or nil if it needs none or gets none.
-func (s *submission) planCheckpoint(
-	snap *store.Snapshot,
-	r *cluster.Rollout,
-	specs rollout.Specs,
-) *cluster.CheckpointStage {
-	mayChangeData := rollsOutMigration(r) || rollsOutImage(snap, r) || rollsOutFiles(snap, r)
-	hasDataToLose := len(snap.StackServices(s.stack)) > 0 && snap.Preview(s.stack) == nil
-	if !s.rules().takesCheckpoint || !mayChangeData || !hasDataToLose || !snap.ManagersSupport(cluster.Level6) {
-		return nil
-	}
-
-	stage := &cluster.CheckpointStage{ID: cluster.NewID()}
-	stage.IsOptional = slices.Contains(s.Allow, shoalapi.AllowNoCheckpoint)
-	hasLevel := snap.HasLevel(cluster.Level7) || snap.MayTakeLevel(cluster.Level7)
-	takesDefaults := hasLevel && newestBehavior(specs).TakesCheckpoints
-
-	var chosen, unlabeled []string
-	for _, w := range listWrittenVolumes(snap, s.stack, specs) {
-		for _, v := range w.records {
-			isLabelled := w.checkpointSettings(v).Checkpoint > 0
-			isUnlabeled := !isLabelled && w.labels[cluster.LabelCheckpoint] == ""
-			isDefault := isUnlabeled && takesDefaults && mayGetDefaultCheckpoint(snap, v)
-			if !isLabelled && !isDefault {
-				s.noCheckpoint = v.Name + " does not ask for one"
-				if isUnlabeled {
-					unlabeled = addSorted(unlabeled, v.Name)
-				}
-				continue
-			}
-
-			stage.Volumes, stage.Services = append(stage.Volumes, v.ID), addSorted(stage.Services, w.services...)
-			if isDefault {
-				stage.Defaults = append(stage.Defaults, v.ID)
-			}
-			chosen = addSorted(chosen, v.Name)
-			for _, c := range homes.ListEvicted(v, isDefault) {
-				s.out.EvictedCheckpoints = append(s.out.EvictedCheckpoints, c.Revision)
-			}
-		}
-	}
-
-	if len(chosen) == 0 {
-		if rollsOutMigration(r) {
-			s.out.Unprotected = unlabeled
-		}
-		return nil
-	}
-
-	slices.Sort(s.out.EvictedCheckpoints)
-	s.out.Checkpointed, s.out.EvictedCheckpoints = chosen, slices.Compact(s.out.EvictedCheckpoints)
-	s.noCheckpoint = ""
-	return stage
-}
-
-// mayGetDefaultCheckpoint reports whether a volume without the label has data on a node that can take a checkpoint.
-func mayGetDefaultCheckpoint(snap *store.Snapshot, v *cluster.Volume) bool {
-	home, isMember := snap.Node(v.Home)
-	report := v.HomeReport()
-	hasLocalData := report.Epoch != 0 && !report.External && !report.Missing
-	return isMember && home.FeatureLevel() >= cluster.Level7 && hasLocalData && !v.HasCheckpointsOff
-}
 
 // markFailedDeploy marks the checkpoint of a rollout that another replaces, if it has started new code and its revision
 // has not been live. o is that revision's outcome. It reports whether there is such a checkpoint.
@@ -160,7 +64,7 @@ func findLastLive(stack *cluster.Stack) cluster.Outcome {
 func (d draft) advanceCheckpoint(stack *cluster.Stack, view *rollout.View) bool {
 	stage, snap, now := stack.Rollout.Checkpoint, d.snapshot(), d.m.Store.Now()
 	if stage.AskedAt.IsZero() {
-		stage.AskedAt, stage.IsDone = now, findLastServed(stack).ID == ""
+		stage.AskedAt, stage.IsDone = now, findCheckpointBase(snap, stack).ID == ""
 		if stage.IsDone {
 			d.noteNoCheckpoint(stack, "no revision has been live yet")
 		} else {
@@ -197,8 +101,9 @@ func (d draft) advanceCheckpoint(stack *cluster.Stack, view *rollout.View) bool 
 
 // askForCheckpoint writes the checkpoint of a stack's rollout into the records of its volumes.
 func (d draft) askForCheckpoint(stack *cluster.Stack) {
-	snap, stage, live := d.snapshot(), stack.Rollout.Checkpoint, findLastServed(stack)
-	state := recordState(snap, stack)
+	snap, stage := d.snapshot(), stack.Rollout.Checkpoint
+	live, state := findCheckpointBase(snap, stack), recordState(snap, stack)
+	change := compareRollout(snap, stack.Rollout)
 	config, _ := store.Get[*cluster.Config](snap, stack.Latest().ID) // findSuccessor has found it
 	for _, w := range listWrittenVolumes(snap, stack.ID, readRevision(config).Services) {
 		for _, v := range w.records {
@@ -220,8 +125,9 @@ func (d draft) askForCheckpoint(stack *cluster.Stack) {
 				IsDefault:    slices.Contains(stage.Defaults, v.ID),
 				AskedAt:      stage.AskedAt,
 				Keep:         cmp.Or(settings.Checkpoint, cluster.DefaultCheckpointKeep),
-				Freeze:       settings.FreezeLimit(),
+				Freeze:       choosePause(settings, change),
 			}
+			c.IsForSettings = change == cluster.NewSettings && snap.ManagersSupport(cluster.Level8)
 			d.editVolume(v.ID, func(v *cluster.Volume) { v.Checkpoints = append(v.Checkpoints, c) })
 		}
 	}

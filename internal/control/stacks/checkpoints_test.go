@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
@@ -115,7 +116,8 @@ func TestWhichDeploysTakeACheckpoint(t *testing.T) {
 	}{
 		"a migration":          {"1h", "1h", part("web", 1, migrating), "[s_data] []"},
 		"a new image":          {"1h", "1h", part("web", 2), "[s_data] []"},
-		"a variable":           {"1h", "1h", part("web", 1, withVariable("A=1")), "[] []"},
+		"a variable":           {"1h", "1h", part("web", 1, withVariable("A=1")), "[s_data] []"},
+		"more replicas":        {"1h", "1h", part("web", 1, withReplicas(2)), "[] []"},
 		"the label is new":     {"", "1h", part("web", 2), "[s_data] []"},
 		"the label is removed": {"1h", "", part("web", 2), "[] []"},
 		"no label":             {"", "", part("web", 1, migrating), "[] [s_data]"},
@@ -124,6 +126,7 @@ func TestWhichDeploysTakeACheckpoint(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
 				r.submit(part("db", 1, writingTo("s_data", test.before)), part("web", 1))
+				r.answerForAll()
 				out := r.submit(part("db", 1, writingTo("s_data", test.after)), test.web)
 
 				asked := r.volumeNamed("s_data").Checkpoints
@@ -153,7 +156,7 @@ func TestChangedProjectFilesTakeACheckpoint(t *testing.T) {
 	}{
 		"changed files":  {safePart, "files:2", "[s_data]"},
 		"the same files": {safePart, "files:1", "[]"},
-		"an older stack": {part, "files:2", "[]"},
+		"an older stack": {part, "files:2", "[s_data]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
@@ -163,13 +166,77 @@ func TestChangedProjectFilesTakeACheckpoint(t *testing.T) {
 				db := test.newPart("db", 1, writingTo("s_data", "1h"))
 				r.submit(db, test.newPart("web", 1, withFiles("files:1")))
 
-				out := r.submit(db, test.newPart("web", 1, withFiles(test.files), withVariable("A=1")))
+				out := r.submit(db, test.newPart("web", 1, withFiles(test.files), withReplicas(2)))
 				if got := fmt.Sprint(out.Checkpointed); got != test.want {
 					r.Errorf("got a checkpoint of %s, want %s", got, test.want)
 				}
 			})
 		})
 	}
+}
+
+func TestChangedVariableTakesACheckpointButNeverRequiresIt(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		db := safePart("db", 1, writingTo("s_data", "1h"))
+		r.submit(db, safePart("web", 1))
+		r.answerForAll()
+
+		out := r.submit(db, safePart("web", 1, withVariable("A=1")))
+		r.wantMention(out.PlanNotes, "Takes a checkpoint of s_data if that is cheap, with a pause of up to 2s.")
+		if got := r.volumeNamed("s_data").Checkpoints; len(got) != 1 || !got[0].IsForSettings || !got[0].IsDefault {
+			r.Fatalf("got the checkpoints %+v, want a default one for settings", got)
+		}
+
+		r.answerFor("s_data", "it would copy 2GB")
+		r.wantEnv("s_web", "A=1")
+		r.wantMention(r.inspect(r.Context()).Revisions[1].NoCheckpoint, "it would copy 2GB")
+	})
+}
+
+func TestPlanSaysWhichDataGetsACheckpoint(t *testing.T) {
+	binding := func(source string, isReadOnly bool) specOption {
+		return func(s *swarm.ServiceSpec) {
+			m := mount.Mount{Type: mount.TypeBind, Source: source, Target: "/d"}
+			m.ReadOnly = isReadOnly
+			s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{m}
+		}
+	}
+
+	for name, test := range map[string]struct {
+		data specOption
+		want string
+	}{
+		"a default":          {writingTo("s_data", ""), "[Takes a checkpoint of s_data if that is cheap, with a pause"},
+		"a label":            {writingTo("s_data", "1h"), "[Takes a checkpoint of s_data, with a pause of up to 2s.]"},
+		"turned off":         {writingTo("s_data", "0"), "without a checkpoint of s_data: checkpoints are turned off"},
+		"a host folder":      {binding("/srv/notes", false), "of /srv/notes: a folder of the host has no undo"},
+		"a read-only folder": {binding("/srv/notes", true), "[]"},
+		"a socket":           {binding("/var/run/docker.sock", false), "[]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				r.submit(safePart("db", 1, test.data))
+				r.answerForAll()
+				r.wantMention(r.submit(safePart("db", 2, test.data)).PlanNotes, test.want)
+			})
+		})
+	}
+}
+
+func TestUpdateOfOneServiceWarnsThatItTakesNoCheckpoint(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.submit(safePart("db", 1, writingTo("s_data", "1h")))
+		r.answerForAll()
+
+		s := r.service("s_db")
+		spec := cluster.CloneSpec(&s.Spec)
+		withImage("v:2")(spec)
+		out, err := r.control.UpdateService(r.Context(), s.ID, s.Version.Index, *spec, control.UpdateOptions{})
+		if err != nil {
+			r.Fatal(err)
+		}
+		r.wantMention(out.Warnings, "s_db starts other code without a checkpoint of s_data")
+	})
 }
 
 func TestFailedCheckpointStopsTheDeploy(t *testing.T) {

@@ -24,7 +24,7 @@
 //
 // # Checkpoints and restores
 //
-// Before a migration or a new image, a rollout has the nodes copy the volumes (checkpoints.go), and records what ran
+// Before a changed program, a rollout has the nodes copy the volumes (checkpointplan.go), and records what ran
 // with that data (states.go). A restore is a rollback that also replaces the volumes' data (restore.go): from a
 // checkpoint (checkpointchoice.go), from backups, or from what an earlier restore has set aside (restoreundo.go). It is
 // checked as a whole (restoreplan.go, restoreoutlook.go), and then fetches, stops, swaps and starts (restorephases.go).

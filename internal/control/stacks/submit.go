@@ -69,6 +69,11 @@ func (s *submission) warn(format string, args ...any) {
 	s.out.Warnings = append(s.out.Warnings, fmt.Sprintf(format, args...))
 }
 
+// note adds a sentence to the plan.
+func (s *submission) note(format string, args ...any) {
+	s.out.PlanNotes = append(s.out.PlanNotes, fmt.Sprintf(format, args...))
+}
+
 func (s *submission) specs() rollout.Specs {
 	all := rollout.Specs{}
 	for _, service := range s.Services {
@@ -351,6 +356,10 @@ func (d draft) begin(
 ) error {
 	wasLive := stack.Rollout == nil || findSuccessor(d.snapshot(), stack) != nil
 	inputs, lastNumber := stack.InputsInForce(), stack.Latest().Number
+	if err := d.saveRemovedState(ctx, sub, stack); err != nil {
+		return err
+	}
+
 	isNew, err := d.saveRevision(ctx, sub, stack, revision)
 	if err != nil {
 		return err

@@ -36,7 +36,11 @@ func makeDiskDir(t *testing.T) (dir string, remove func()) {
 	if _, err := os.Stat(parent); err != nil {
 		parent = ""
 	}
+	return makeDiskDirIn(t, parent)
+}
 
+// makeDiskDirIn is [makeDiskDir] in a given directory, or for "" in that for temporary files.
+func makeDiskDirIn(t *testing.T, parent string) (dir string, remove func()) {
 	dir, err := os.MkdirTemp(parent, "shoal-swarm")
 	if err != nil {
 		t.Fatal(err)

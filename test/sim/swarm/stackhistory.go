@@ -71,7 +71,12 @@ func (h stackHistory) play(t *testing.T, client Client) (_ playedHistory, err er
 		return playedHistory{}, err
 	}
 
-	dir, remove := makeDiskDir(t)
+	makeDir := makeDiskDir
+	if app.has(dataOnHost) { // Shoal does not take a folder below /dev for data
+		makeDir = func(t *testing.T) (string, func()) { return makeDiskDirIn(t, "") }
+	}
+
+	dir, remove := makeDir(t)
 	defer remove()
 	defer func() { err = errors.Join(err, unmountBelow(dir)) }()
 

@@ -275,7 +275,9 @@ func (u *stackUser) readVerdict() verdict {
 		v.hasBadCode = v.hasBadCode || (isBad && (i >= v.firstStart || p.isAlive()))
 	}
 
-	u.memory.isWanted = v.after.live.hasService("web") || (u.memory.isWanted && !v.ran("compose down", "stack rm"))
+	// The checkpoint of a removed stack has no services, as the plan of going back to it says.
+	wasRemoved := v.ran("compose down", "stack rm") || strings.Contains(v.output, stackName+"_web (removed)")
+	u.memory.isWanted = v.after.live.hasService("web") || (u.memory.isWanted && !wasRemoved)
 	return v
 }
 

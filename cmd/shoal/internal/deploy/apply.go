@@ -131,6 +131,9 @@ func (d *Deployment) send(ctx context.Context, submit func(context.Context) (sho
 		if d.isDryRun {
 			d.printStages(d.cli.Cli.Err(), d.submitted.Stages)
 		}
+		if d.isDryRun || d.opts.ShowsProgress { // `stack deploy` prints only Docker's lines
+			d.showPlanNotes(d.submitted)
+		}
 		if err != nil && len(d.submitted.Actions) > 0 && !d.isDryRun {
 			return fmt.Errorf("%w\nNot all changes may have arrived, as when two deploys meet: deploy again", err)
 		}

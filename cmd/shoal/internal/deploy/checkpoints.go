@@ -13,19 +13,26 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// describeCheckpointPlan ends a plan with the checkpoints that the deploy deletes, or with the advice for a migration
-// that nothing could undo.
-func (d *Deployment) describeCheckpointPlan(planned shoalapi.Submitted) {
-	for _, revision := range planned.EvictedCheckpoints {
-		d.progress.Printf("The checkpoint of revision %d makes room for the new one.", revision)
-	}
-	if len(planned.Unprotected) == 0 {
+// showPlanNotes ends a plan with the swarm's sentences on the data, and with the checkpoints that the deploy deletes.
+// It prints nothing if an earlier plan of the command has had such lines.
+func (d *Deployment) showPlanNotes(planned shoalapi.Submitted) {
+	if d.hasShownNotes {
 		return
 	}
 
-	line := fmt.Sprintf("To be able to undo a migration, label %s with %s=24h.",
-		text.ListSome(planned.Unprotected, 3), cluster.LabelCheckpoint)
-	d.progress.Printf("%s", progress.Wrap(line, "  "))
+	lines := slices.Clone(planned.PlanNotes)
+	for _, revision := range planned.EvictedCheckpoints {
+		lines = append(lines, fmt.Sprintf("The checkpoint of revision %d makes room for the new one.", revision))
+	}
+	if len(planned.Unprotected) > 0 {
+		lines = append(lines, fmt.Sprintf("To be able to undo a migration, label %s with %s=24h.",
+			text.ListSome(planned.Unprotected, 3), cluster.LabelCheckpoint))
+	}
+
+	for _, line := range lines {
+		fmt.Fprintln(d.planOutput(), progress.Wrap(daemon.Printable(line), "  "))
+	}
+	d.hasShownNotes = len(lines) > 0
 }
 
 // hasStage reports whether one of the named stages is in that state.
@@ -65,7 +72,7 @@ func (r *rollout) showCheckpoint() {
 	switch isDefault := why != "" && !slices.Contains(r.outcome.Warnings, r.outcome.NoCheckpoint); {
 	case isDefault && r.lastLive == 0: // there is nothing to go back to
 	case isDefault:
-		notice = fmt.Sprintf("The deploy goes on, although %s. To require a checkpoint, label the volume with %s=24h.",
+		notice = fmt.Sprintf("The deploy goes on, although %s. The label %s=24h requires a checkpoint before new code.",
 			why, cluster.LabelCheckpoint)
 	case line == "":
 		notice = fmt.Sprintf("WARNING: revision %d goes on without a checkpoint", r.submitted.Number)

@@ -96,7 +96,7 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 
 	if d.opts.ShowsProgress {
 		d.showOutline(changes, planned.Stages)
-		d.describeCheckpointPlan(planned)
+		d.showPlanNotes(planned)
 	}
 
 	d.showHandChanges(planned.ChangesByHand)
@@ -140,7 +140,7 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 
 	d.showHandChanges(planned.ChangesByHand)
 	d.printStages(d.cli.Out(), planned.Stages)
-	d.describeCheckpointPlan(planned)
+	d.showPlanNotes(planned)
 	d.hasShownPlan = d.opts.ShowsProgress
 	fmt.Fprint(d.cli.Out(), "\nDeploy? [y/N] ")
 	if yes, err := prompt.ReadYes(ctx, d.cli.In()); yes || err != nil {

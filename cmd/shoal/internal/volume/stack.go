@@ -45,7 +45,10 @@ func PrintSummary(ctx context.Context, cli command.Cli, isWanted func(slot strin
 	fmt.Fprintln(t, "\nVOLUME\tHOME\tLAST BACKUP")
 	for _, v := range all {
 		backup := "not set up"
-		if v.Settings.Backup.Place != "" {
+		switch {
+		case cluster.IsAnchor(v.Name):
+			backup = "not possible: a folder of the host"
+		case v.Settings.Backup.Place != "":
 			backup = formatOutcome(v.Backup.Saved, time.Now())
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\n", v.Name, formatHome(v), backup)

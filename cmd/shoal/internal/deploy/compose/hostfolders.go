@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,10 +12,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 )
-
-// systemPath matches the paths that hold no service's data, and of which each node has its own.
-var systemPath = regexp.MustCompile(`^/$|\.sock$|^/(etc|tmp|var/log)$|` +
-	`^/(dev|proc|sys|run|var/run|var/lib/docker|(usr/)?lib/modules|etc/(localtime|timezone|machine-id))(/|$)`)
 
 // hostFolder is a bind mount of a node's path that may hold data.
 type hostFolder struct {
@@ -45,7 +40,7 @@ func (a *adapter) noteHostBind(name string, entry any, at []string) {
 		a.add(name, func(t *swarm.TaskSpec) { createSource(t.ContainerSpec.Mounts, v.Target) })
 	}
 
-	if creates != false && !systemPath.MatchString(source) && !a.isGlobal(name) {
+	if creates != false && !cluster.IsSystemPath(source) && !a.isGlobal(name) {
 		a.hostFolders = append(a.hostFolders, hostFolder{name, source, !v.ReadOnly})
 	}
 }
