@@ -127,7 +127,11 @@ func (f *freezer) freeze(ctx context.Context, deadline time.Duration) error {
 		return err
 	}
 
-	return f.waitLocked(ctx, freezerPollInterval, func() bool { return f.updateLocked() == nil && f.cgroup.isFrozen() })
+	isOver := func() bool { return f.ended || (f.updateLocked() == nil && f.cgroup.isFrozen()) }
+	if err := f.waitLocked(ctx, freezerPollInterval, isOver); err != nil || !f.ended {
+		return err
+	}
+	return errNoContainer // its cgroup will never freeze, and the daemon tries again without it
 }
 
 // thaw ends a freeze. It returns nil only if no process has run since freeze returned.

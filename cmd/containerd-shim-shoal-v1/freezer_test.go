@@ -49,6 +49,7 @@ func TestFreezer(t *testing.T) {
 
 		f.end()
 		check("killed", wait(2), nil, false)
+		check("a freeze does not wait for the dead", f.freeze(t.Context(), in(2)), errNoContainer, false)
 		if !c.killedFrozen.Load() {
 			t.Error("the processes were thawed before they were killed")
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/volume/homes"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -17,6 +18,9 @@ import (
 // errFreezeTooShort arises on the home and reaches a holder in a pass. Do not reword it: see [treecopy.SourceError].
 const errFreezeTooShort = treecopy.SourceError("listing the files and reading those that changed takes longer than " +
 	"containers may be frozen: raise the volume's --freeze, keep a large database on XFS or btrfs, or copy its dumps")
+
+// maxFreezeBackoff lets a freeze wait about 2.5 s in all for a container to start or end.
+const maxFreezeBackoff = 2 * time.Second
 
 // freezeError is an [errFreezeTooShort] whose text has the volume's figures, and the command that helps.
 type freezeError struct{ text string }
@@ -89,14 +93,27 @@ func (k *Keeper) freeze(ctx context.Context, reads ...frozenRead) error {
 		limit = max(limit, r.limit)
 	}
 
-	err := k.cfg.Engine.FreezeVolumes(ctx, names, limit, func(ctx context.Context) error {
+	hasBegun := false
+	readAll := func(ctx context.Context) error {
+		hasBegun = true
 		for _, r := range reads {
 			if err := r.read(ctx); err != nil {
 				return err
 			}
 		}
 		return nil
-	})
+	}
+
+	// A container that is starting or has just crashed has the volume mounted, but no processes to freeze. Leaving it out
+	// would let it start during the read.
+	err := k.cfg.Engine.FreezeVolumes(ctx, names, limit, readAll)
+	for backoff := minBackoff; errdefs.IsNotFound(err) && !hasBegun && backoff < maxFreezeBackoff; backoff *= 2 {
+		if err := wait.Sleep(ctx, backoff); err != nil {
+			return err
+		}
+		err = k.cfg.Engine.FreezeVolumes(ctx, names, limit, readAll)
+	}
+
 	if errdefs.IsDeadlineExceeded(err) {
 		return errFreezeTooShort
 	}

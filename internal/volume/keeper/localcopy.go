@@ -50,27 +50,35 @@ func (k *Keeper) copyTogether(ctx context.Context, round string, copies []*local
 	}
 }
 
-// copyIfBrief is [Keeper.copyTogether] for copies that nobody has asked for. It freezes the containers only if it
-// expects the pause to fit the limit, and it does not try again after a pause that was too short.
+// copyIfBrief is [Keeper.copyTogether] for copies that nobody has asked for. It decides before it copies anything
+// whether the pause will fit the limit, and it does not try again after a pause that was too short.
 func (k *Keeper) copyIfBrief(ctx context.Context, round string, copies []*localCopy) (at time.Time, err error) {
-	var limit time.Duration
+	var limit, expected time.Duration
 	for _, c := range copies {
 		limit = max(limit, c.original.Settings.FreezeLimit())
 	}
 
-	// The first pass copies all changes. The second reads the same files as the freeze will.
-	took := limit
-	for pass := 0; pass < 2 && took >= limit; pass++ {
-		began := k.cfg.Uptime()
-		if err := k.pullAll(ctx, "", copies); err != nil {
+	tooLong := fmt.Errorf("it would pause the containers for more than %s", limit)
+	for _, c := range copies {
+		pause, err := c.source.EstimateFreeze(ctx)
+		if err != nil {
 			return at, err
 		}
-		took = k.cfg.Uptime() - began
+
+		expected += pause
+		if expected >= limit {
+			return at, tooLong
+		}
 	}
 
-	tooLong := fmt.Errorf("it would pause the containers for more than %s", limit)
-	if took >= limit {
-		return at, tooLong
+	// The freeze has to save what was written since the last pass began, so a long pass gets a second.
+	began := k.cfg.Uptime()
+	err = k.pullAll(ctx, "", copies)
+	if err == nil && k.cfg.Uptime()-began >= limit {
+		err = k.pullAll(ctx, "", copies)
+	}
+	if err != nil {
+		return at, err
 	}
 
 	for attempt := 1; ; attempt++ {
