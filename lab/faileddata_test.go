@@ -69,8 +69,8 @@ func (p *workerProject) volumeDir(suffix string) string {
 	return filepath.Join(p.Host(1).Data, "engine/volumes", p.name+"_data"+suffix)
 }
 
-// TestFailedDeploysLeaveAVolumeOnItsDisk fails twice with a disk mounted at _data, and then restores the volume as the
-// refusal says.
+// TestFailedDeploysLeaveAVolumeOnItsDisk fails twice with a disk mounted at _data, and then restores the volume onto
+// that disk.
 func TestFailedDeploysLeaveAVolumeOnItsDisk(t *testing.T) {
 	tl := newTestLab(t, 1)
 	tl.createSwarm(1, 1)
@@ -83,14 +83,11 @@ func TestFailedDeploysLeaveAVolumeOnItsDisk(t *testing.T) {
 
 	p.failRelease(crashAtStart, "disk_worker stays", "volume disk_data has a disk of its own", data)
 	p.failRelease(crashAtStart, "disk_worker stays")
-	tl.wantRefusal(1, []string{"disk_data", data, "unmount"}, "stack", "rollback", "--with-data", "--yes", "disk")
-
 	tl.runOn(1, fmt.Sprintf("grep old %s/log && test %[1]s -ef %s && test ! -e %s", disk, data, p.volumeDir("@1")))
 
-	tl.shoal(1, "service", "scale", "disk_worker=0")
-	tl.runOn(1, fmt.Sprintf("umount %s && rm %s/disk.json", data, p.volumeDir("")))
 	tl.shoal(1, "stack", "rollback", "--with-data", "--yes", "disk")
-	tl.runOn(1, fmt.Sprintf("grep crash %s/log && grep old %s/log && ! grep crash %[2]s/log", disk, data))
+	tl.runOn(1, fmt.Sprintf("test %s -ef %s && grep old %[1]s/log && ! grep crash %[1]s/log", disk, data))
+	tl.runOn(1, fmt.Sprintf("grep crash %s/_data/log", p.volumeDir("@1")))
 }
 
 // TestFailedDeploysKeepFinishedJobs has a worker take jobs and crash: first before it listens, and then after that.

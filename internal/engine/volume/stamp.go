@@ -32,7 +32,13 @@ type Stamp struct {
 	Wanted bool `json:",omitempty"`
 	// HandedOver is when data that was put aside had reached another node whole. A mount clears it.
 	HandedOver time.Time `json:"HandedOver,omitzero"`
+	// IsUnconnected means that data which was put aside differs from a start copy only by the writes of tasks without any
+	// connection. A mount clears it.
+	IsUnconnected bool `json:",omitempty"`
 }
+
+// mayExpire reports whether the data is known to hold no write that somebody relies on and no other volume has.
+func (s Stamp) mayExpire() bool { return !s.HandedOver.IsZero() || s.IsUnconnected }
 
 // Settings holds the choices that move with a volume.
 type Settings struct {
@@ -156,8 +162,8 @@ func (s *Store) admit(e *entry) error {
 	case stamp.Leased && !time.Now().Before(e.leaseEnd):
 		return ledger.Errorf(errdefs.ErrUnavailable,
 			"volume %s may have been recovered on another node: it can be used once a manager responds", e.Name)
-	case !stamp.HandedOver.IsZero():
-		stamp.HandedOver = time.Time{}
+	case stamp.mayExpire():
+		stamp.HandedOver, stamp.IsUnconnected = time.Time{}, false
 		return s.saveStamp(e, stamp)
 	}
 
@@ -265,7 +271,7 @@ func (s *Store) PutAside(v Info, handedOver time.Time) (string, error) {
 			e.Name, slices.Sorted(maps.Keys(e.mountedBy)))
 	}
 
-	aside := newEntry(e.record.asAside(s.freeAsideName(e)))
+	aside := newEntry(e.record.asAside(s.freeAsideName(e.Name, e.Stamp.Epoch)))
 	if err := s.moveIn(s.volumeDir(e.Name), aside, e); err != nil {
 		return "", err
 	}
@@ -288,8 +294,8 @@ func (r record) asAside(name string) record {
 	return r
 }
 
-func (s *Store) freeAsideName(e *entry) string {
-	first := fmt.Sprintf("%.*s@%d", maxNameLen-30, e.Name, e.Stamp.Epoch)
+func (s *Store) freeAsideName(volume string, epoch uint64) string {
+	first := fmt.Sprintf("%.*s@%d", maxNameLen-30, volume, epoch)
 	for n, name := 2, first; ; n++ {
 		if _, err := os.Lstat(s.volumeDir(name)); err != nil {
 			return name
@@ -310,7 +316,16 @@ func (s *Store) Install(dir, name string, settings Settings, stamp Stamp) error 
 	if !validName.MatchString(name) {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "%q is not a valid name of a volume", name)
 	}
+	return s.install(dir, newInstalledEntry(name, settings, stamp))
+}
 
+// InstallAside is [Store.Install] for a copy of v's files, which gets the name that [Store.PutAside] would give to v.
+func (s *Store) InstallAside(dir string, v Info) (string, error) {
+	name, settings := s.freeAsideName(v.Name, v.Epoch), Settings{Labels: v.Labels, Mark: v.Mark}
+	return name, s.install(dir, newInstalledEntry(name, settings, Stamp{ID: v.ID, Epoch: v.Epoch}))
+}
+
+func newInstalledEntry(name string, settings Settings, stamp Stamp) *entry {
 	e := newEntry(record{
 		Name:    name,
 		Created: time.Now().UTC(),
@@ -321,7 +336,10 @@ func (s *Store) Install(dir, name string, settings Settings, stamp Stamp) error 
 	if settings.Quota != "" {
 		e.Options = map[string]string{optionSize: settings.Quota}
 	}
+	return e
+}
 
+func (s *Store) install(dir string, e *entry) error {
 	err := errors.Join(os.Chmod(dir, 0o701), recordFormat.Write(filepath.Join(dir, recordFileName), e.record))
 	if err != nil {
 		return err
@@ -335,14 +353,9 @@ func (s *Store) moveIn(dir string, e, from *entry) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	s.mu.Lock()
-	if s.byName[e.Name] != nil {
-		s.mu.Unlock()
-		return ledger.Errorf(errdefs.ErrConflict, "there is another volume named %s", e.Name)
+	if err := s.addEntry(e); err != nil {
+		return err
 	}
-
-	s.byName[e.Name] = e
-	s.mu.Unlock()
 
 	err := durable.Rename(dir, s.volumeDir(e.Name))
 	if _, statErr := os.Lstat(dir); statErr == nil { // otherwise only the sync can have failed
@@ -361,7 +374,21 @@ func (s *Store) moveIn(dir string, e, from *entry) error {
 	return err
 }
 
-// Discard removes data that was handed over. If into is not empty, the files replace that empty directory.
+// addEntry takes the name of the new, locked volume e.
+func (s *Store) addEntry(e *entry) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.byName[e.Name] != nil {
+		return ledger.Errorf(errdefs.ErrConflict, "there is another volume named %s", e.Name)
+	}
+
+	s.byName[e.Name] = e
+	return nil
+}
+
+// Discard removes data that was put aside, if its stamp allows that. If into is not empty, the files replace that empty
+// directory.
 func (s *Store) Discard(v Info, into string) error {
 	e, err := s.lockUnchanged(v)
 	if err != nil {
@@ -369,7 +396,7 @@ func (s *Store) Discard(v Info, into string) error {
 	}
 	defer e.mu.Unlock()
 
-	if e.Stamp.HandedOver.IsZero() || len(e.mountedBy) > 0 {
+	if !e.Stamp.mayExpire() || len(e.mountedBy) > 0 {
 		return ledger.Errorf(errdefs.ErrConflict, "volume %s may hold writes that no other node has", e.Name)
 	}
 

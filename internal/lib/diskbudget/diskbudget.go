@@ -70,7 +70,7 @@ type Shares struct {
 	BuildCache   int64
 	History      int64 // of metrics
 	EdgeBuffers  int64 // request and response bodies
-	Checkpoints  int64 // that no label has asked for
+	Checkpoint   int64 // of each one that no label has asked for
 	// Headroom is what builds and pushes must leave free.
 	Headroom int64
 }
@@ -86,7 +86,7 @@ func SharesOf(size int64) Shares {
 		BuildCache:   share(10, mib, 10*gib),
 		History:      share(5, mib, gib),
 		EdgeBuffers:  share(5, mib, gib),
-		Checkpoints:  share(10, mib, unlimited),
+		Checkpoint:   share(10, mib, unlimited),
 		Headroom:     share(5, 256*mib, 2*gib),
 	}
 }

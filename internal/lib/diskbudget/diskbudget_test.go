@@ -44,7 +44,7 @@ func TestSharesLeaveMostOfTheDiskToUsers(t *testing.T) {
 func TestDueSteps(t *testing.T) {
 	at := func(bytes, inodes int64) Disk { return diskAt(20*gib, bytes, inodes) }
 	cleanup := []Step{OldImages, IdleBuildCache, IdleImages, RetainedLogs}
-	caches := []Step{OldImages, IdleBuildCache, BuildCache, UnpackedImages, DefaultCheckpoints}
+	caches := []Step{OldImages, IdleBuildCache, BuildCache, UnpackedImages}
 
 	for name, tt := range map[string]struct {
 		state State
@@ -83,7 +83,7 @@ func TestRequestsTakeOnlyWhatNoRollbackNeeds(t *testing.T) {
 
 		fits := calm.Room(b.FullPercent).Covers(asked.Request)
 		for _, step := range Steps() {
-			isProtected := fits || step == IdleImages || step == UnusedImages || step == EndedContainers
+			isProtected := fits || slices.Contains([]Step{IdleImages, UnusedImages, DefaultCheckpoints, EndedContainers}, step)
 			if isProtected && b.IsDue(step, asked) != b.IsDue(step, calm) {
 				t.Fatalf("the request changes step %d", step)
 			}

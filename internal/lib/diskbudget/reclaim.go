@@ -29,9 +29,9 @@ const (
 	IdleBuildCache                 // unused for a day
 	BuildCache                     // all that no running build uses
 	UnpackedImages                 // the node keeps their compressed layers
-	DefaultCheckpoints             // those of volumes without a label, the oldest first
 	IdleImages                     // unused for a day; a rollback would have to fetch them again
 	UnusedImages                   // the same, but used more recently
+	DefaultCheckpoints             // those of volumes without a label, the oldest first
 	RetainedLogs                   // down to a tenth of their share
 	EndedContainers                // of tasks that were replaced at least twice
 )
@@ -39,7 +39,7 @@ const (
 // Steps returns all steps in the order in which they are taken.
 func Steps() []Step {
 	return []Step{
-		OldImages, IdleBuildCache, BuildCache, UnpackedImages, DefaultCheckpoints, IdleImages, UnusedImages,
+		OldImages, IdleBuildCache, BuildCache, UnpackedImages, IdleImages, UnusedImages, DefaultCheckpoints,
 		RetainedLogs, EndedContainers,
 	}
 }
@@ -57,7 +57,7 @@ func (b Budget) IsDue(step Step, s State) bool {
 	switch step {
 	case OldImages, IdleBuildCache:
 		return isShort || isAboveCleanup || isRequested || b.lacksRoomFor(s.NextBackup, s.Disk)
-	case BuildCache, UnpackedImages, DefaultCheckpoints:
+	case BuildCache, UnpackedImages:
 		return isShort || isRequested
 	case IdleImages: // a registry may have lost them, so no request takes them
 		return isShort || isAboveCleanup
@@ -68,7 +68,7 @@ func (b Budget) IsDue(step Step, s State) bool {
 		room := s.Room(b.FullPercent)
 		room.Bytes += b.RetainedLogs
 		return isAboveCleanup || (isRequested && room.Covers(s.Request))
-	case EndedContainers:
+	case DefaultCheckpoints, EndedContainers: // a deploy has announced the checkpoints, so no request takes them
 		return b.IsFull(s)
 	}
 	return false

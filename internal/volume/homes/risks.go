@@ -117,8 +117,14 @@ func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
 		}
 	}
 
+	candidates := slices.DeleteFunc(slices.Clone(v.CopyOn), func(id string) bool { return v.Reports[id].IsObstructed })
+	if len(candidates) == 0 {
+		return fmt.Sprintf(verdict+"its replica is on %s, where a disk with other files is mounted for the volume. "+
+			"Move those files elsewhere, or unmount the disk", Hostname(snap, v.CopyOn[0]))
+	}
+
 	var obstacle *cluster.Volume
-	for _, id := range v.CopyOn {
+	for _, id := range candidates {
 		obstacle = findObstacle(snap, id, names)
 		if obstacle == nil {
 			return ""

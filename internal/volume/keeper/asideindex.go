@@ -33,15 +33,24 @@ func newAsideIndex(store *volume.Store) *asideIndex {
 // put is [volume.Store.PutAside].
 func (x *asideIndex) put(v volume.Info, handedOver time.Time) (string, error) {
 	name, err := x.store.PutAside(v, handedOver)
+	x.add(v, name)
+	return name, err
+}
 
+// install is [volume.Store.InstallAside].
+func (x *asideIndex) install(dir string, v volume.Info) (string, error) {
+	name, err := x.store.InstallAside(dir, v)
+	x.add(v, name)
+	return name, err
+}
+
+func (x *asideIndex) add(v volume.Info, name string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	if i, known := slices.BinarySearch(x.names[v.ID], name); name != "" && !known {
 		x.names[v.ID] = slices.Insert(x.names[v.ID], i, name)
 	}
-
-	return name, err
 }
 
 // list returns the data that was put aside of the volume with that ID.

@@ -148,10 +148,8 @@ func (a *assignment) work(ctx context.Context) {
 func (a *assignment) reconcile(ctx context.Context) error {
 	if err := a.oldData.putAside(ctx); err != nil {
 		// A folder that is a mount point cannot be put aside, so a move to this node would wait for ever.
-		if a.target != nil {
-			if diskErr := a.target.checkOwnDisk(); diskErr != nil {
-				a.failMove(ctx, diskErr)
-			}
+		if disk, _ := a.keeper.store.FindOwnDisk(a.orders.Name); a.target != nil && disk.IsWholeFolder {
+			a.failMove(ctx, refuseOwnDisk(a.orders.Name, disk))
 		}
 		return err
 	}
@@ -173,6 +171,11 @@ func (a *assignment) reconcile(ctx context.Context) error {
 		return err
 	}
 
+	var obstacle error
+	if a.orders.isHolder() {
+		_, obstacle = a.keeper.judgeOwnDisk(a.orders)
+	}
+
 	a.state.updateReport(func(report *cluster.VolumeReport) {
 		dropEarlierOutcomes(report, a.orders)
 		report.Epoch = a.orders.Epoch
@@ -180,6 +183,7 @@ func (a *assignment) reconcile(ctx context.Context) error {
 		report.Vanished = errors.Is(claimErr, errVanished)
 		report.External = local.External
 		report.Aside = aside
+		report.IsObstructed = obstacle != nil
 	})
 
 	if move := a.orders.Moving; a.home != nil && move != nil && move.Source != cluster.SourceCopy {

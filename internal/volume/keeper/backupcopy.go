@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
@@ -71,7 +70,7 @@ func (b *backupMaker) readLocalCopy(
 // copyLocally fills the locked copy from the home's own data.
 func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
 	// The room is checked even after a failure, since a lack of it has a way out to name.
-	leftoverErr := onefs.RemoveAll(filepath.Join(b.state.dir, restoreDirName)) // of a test that a crash has interrupted
+	leftoverErr := b.state.removeRestoreDir() // of a test that a crash has interrupted
 	invalidateErr := b.state.copy.Invalidate()
 	roomErr := b.state.checkRoomFor(ctx, b.home.measure(ctx))
 	if err := errors.Join(leftoverErr, invalidateErr, roomErr); err != nil {
@@ -115,18 +114,25 @@ func (b *backupMaker) copyLocally(ctx context.Context, from string) error {
 // holds the volume and its copy. A volume needs 2.2 times its size in all; see [volumeState.checkRoomFor].
 func estimateMaxSize(size, room int64) int64 { return (2*size + max(room, 0)) / 22 * 10 }
 
-// pullLocally receives one pass through a pipe.
+// pullLocally gives the locked copy one pass from this node, and ends it before the disk is full.
 func (s *volumeState) pullLocally(ctx context.Context, src treecopy.Source) (treecopy.Pass, error) {
+	return pullThroughPipe(ctx, s.copy, src, s)
+}
+
+// pullThroughPipe gives a copy one pass from this node. meter, if not nil, counts the bytes and watches its disk.
+func pullThroughPipe(
+	ctx context.Context, to *treecopy.Copy, src treecopy.Source, meter *volumeState,
+) (treecopy.Pass, error) {
 	var senders sync.WaitGroup
 	defer senders.Wait()
 
-	return s.copy.Pull(ctx, func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
+	return to.Pull(ctx, func(ctx context.Context, base treecopy.Base) (io.ReadCloser, error) {
 		base.Allocates = false // a backup does not record which room a file has reserved
 		pipe, w := io.Pipe()
 		senders.Go(func() { w.CloseWithError(src.Send(ctx, w, base)) })
 
 		pass := bufio.NewReader(pipe)
 		_, err := pass.Peek(1) // the source writes nothing if it lacks the base
-		return &meteredPass{body: pass, Closer: pipe, state: s}, err
+		return &meteredPass{body: pass, Closer: pipe, state: meter}, err
 	})
 }

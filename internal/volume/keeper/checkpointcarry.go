@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -89,7 +88,7 @@ func (k *Keeper) pullCheckpoint(ctx context.Context, c wantedCheckpoint) error {
 		return err
 	}
 
-	version.Node, version.Shared = k.cfg.NodeID, max(0, version.Size-p.state.received.Load())
+	version.Node = k.cfg.NodeID
 	return p.state.copy.Commit(*version)
 }
 
@@ -129,7 +128,7 @@ func (h *volumeHome) serveCheckpoint(ctx context.Context, w io.Writer, survey io
 	}
 
 	source := h.state.checkpointSource(id, filepath.Join(h.state.indexDir(), pullerID+"-checkpoint"))
-	defer os.RemoveAll(source.IndexDir)
+	defer removeScratch(source.IndexDir)
 
 	_ = source.Send(ctx, w, treecopy.Base{Survey: survey}) // the pass carries the error
 	return nil

@@ -9,21 +9,19 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/volume/homes"
 )
-
-// maxDefaultCopy is the most that a default checkpoint copies on one node.
-const maxDefaultCopy = 1_000_000_000
 
 var errReclaimed = errors.New("its node has deleted it to free disk space")
 
-// makeRoomForDefaults returns an error unless the default checkpoints among the copies are cheap. It deletes older
-// default checkpoints that would exceed their share of the disk, but nothing else.
-func (k *Keeper) makeRoomForDefaults(copies []*checkpointCopy) error {
-	var need diskbudget.Amount
-	var whole int64
+// checkCostOfDefaults returns an error unless the default checkpoints among the copies are cheap, and can be kept. No
+// earlier checkpoint makes room for them.
+func (k *Keeper) checkCostOfDefaults(copies []*checkpointCopy) error {
+	var need, whole diskbudget.Amount
 	for _, c := range copies {
 		if c.part.IsDefault {
-			need.Bytes, need.Inodes, whole = need.Bytes+c.need, need.Inodes+c.files, whole+c.size
+			need.Bytes, need.Inodes = need.Bytes+c.need, need.Inodes+c.files
+			whole.Bytes, whole.Inodes = whole.Bytes+c.size, whole.Inodes+c.files
 		}
 	}
 	if !slices.ContainsFunc(copies, func(c *checkpointCopy) bool { return c.part.IsDefault }) {
@@ -35,20 +33,21 @@ func (k *Keeper) makeRoomForDefaults(copies []*checkpointCopy) error {
 		return err
 	}
 
-	// The disk budget would reclaim a checkpoint at once that leaves no headroom.
-	shares, withHeadroom := diskbudget.SharesOf(disk.Size), diskbudget.ForCopy(need)
-	withHeadroom.Bytes += shares.Headroom
-	switch {
-	case need.Bytes > maxDefaultCopy:
-		return fmt.Errorf("it would copy %s, and the limit without a label is %s",
-			text.Size(need.Bytes), text.Size(maxDefaultCopy))
-	case whole > shares.Checkpoints:
-		return fmt.Errorf("it would take %s, which is more than a tenth of the disk", text.Size(whole))
-	case !disk.Room(k.cfg.FullPercent).Covers(withHeadroom):
-		return errors.New("the disk is nearly full")
-	}
+	// Since checkpoints do not give way, they must leave room for going back or for the next backup, and for builds.
+	shares, room := diskbudget.SharesOf(disk.Size), diskbudget.ForCopy(need)
+	restore, backup := diskbudget.ForCopy(whole), k.NextBackupRoom()
+	room.Bytes += max(restore.Bytes, backup.Bytes) + shares.Headroom
+	room.Inodes += max(restore.Inodes, backup.Inodes)
 
-	k.ReclaimCheckpoints(func() bool { return k.sumDefaultCheckpoints()+need.Bytes <= shares.Checkpoints })
+	switch {
+	case need.Bytes > homes.MaxDefaultCopy:
+		return fmt.Errorf("it would copy %s, and the limit without a label is %s",
+			text.Size(need.Bytes), text.Size(homes.MaxDefaultCopy))
+	case whole.Bytes > shares.Checkpoint:
+		return fmt.Errorf("it would take %s, which is more than a tenth of the disk", text.Size(whole.Bytes))
+	case !disk.Room(k.cfg.FullPercent).Covers(room):
+		return errors.New("the disk would have too little room left for a restore or a backup")
+	}
 	return nil
 }
 
@@ -69,46 +68,23 @@ func (k *Keeper) listDefaultCheckpoints() (list []wantedCheckpoint) {
 	return list
 }
 
-// sumDefaultCheckpoints returns their bytes. A file counts once, however many of them share it.
-func (k *Keeper) sumDefaultCheckpoints() (total int64) {
-	hasEarlier := map[*volumeState]bool{}
-	for _, c := range k.listDefaultCheckpoints() {
-		version := c.volume.readCheckpoint(c.ID)
-		if version == nil { // it was deleted this moment
-			continue
-		}
-
-		total += version.Size
-		if hasEarlier[c.volume] {
-			total -= version.Shared
-		}
-		hasEarlier[c.volume] = true
-	}
-	return total
-}
-
-// ReclaimCheckpoints deletes default checkpoints, oldest first, until enough reports true. It spares those that a
-// restore is reading.
+// ReclaimCheckpoints deletes default checkpoints, oldest first, until enough reports true. Only a disk that is about to
+// be full justifies that.
 func (k *Keeper) ReclaimCheckpoints(enough func() bool) {
-	isBeingRestored := map[string]bool{}
-	for _, v := range k.latestRecords() {
-		if v.Moving != nil {
-			isBeingRestored[v.Moving.Checkpoint] = true
-		}
-	}
-
 	lastID := ""
 	for _, c := range k.listDefaultCheckpoints() {
-		if isBeingRestored[c.ID] {
-			continue
-		}
 		if c.ID != lastID && enough() { // some volumes of a checkpoint are of little use without the others
 			return
 		}
-
 		lastID = c.ID
-		c.volume.log.Warn("deleting a checkpoint to free disk space", "revision", c.Revision)
-		c.volume.deleteCheckpoint(c.ID)
-		c.volume.reportCheckpoint(cluster.CheckpointReport{ID: c.ID, Err: errorText(errReclaimed)})
+
+		err := k.deleteVersion(c.volume.describeCheckpoint(c.ID), diskIsFull)
+		if err != nil && !errors.Is(err, errVersionKept) {
+			c.volume.log.Warn("cannot delete a checkpoint", "error", err)
+		}
+		if c.volume.readCheckpoint(c.ID) == nil {
+			c.volume.log.Warn("deleted a checkpoint to free disk space", "revision", c.Revision)
+			c.volume.reportCheckpoint(cluster.CheckpointReport{ID: c.ID, Err: errorText(errReclaimed)})
+		}
 	}
 }

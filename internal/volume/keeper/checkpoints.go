@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -129,14 +130,7 @@ func (k *Keeper) listWantedCheckpoints() (wanted map[string][]wantedCheckpoint, 
 
 // checkpointState returns a state whose copy is the checkpoint with this ID.
 func (s *volumeState) checkpointState(id string) *volumeState {
-	return &volumeState{
-		keeper: s.keeper,
-		id:     s.id,
-		name:   s.name,
-		dir:    filepath.Join(s.dir, checkpointsDirName, id),
-		log:    s.log,
-		copyMu: make(semaphore, 1),
-	}
+	return s.stateIn(checkpointsDirName, id)
 }
 
 // readCheckpoint returns the version of a complete checkpoint, or nil.
@@ -178,12 +172,6 @@ func (s *volumeState) deleteOtherCheckpoints(wanted []wantedCheckpoint) {
 	})
 }
 
-func (s *volumeState) deleteCheckpoint(id string) {
-	if err := s.checkpointState(id).removeFiles(); err != nil {
-		s.log.Warn("cannot delete a checkpoint", "error", err)
-	}
-}
-
 // provideCheckpoint takes a checkpoint unless that was done before a restart, and reports what is on the disk.
 func (k *Keeper) provideCheckpoint(ctx context.Context, parts []wantedCheckpoint) {
 	result := cluster.CheckpointReport{ID: parts[0].ID}
@@ -214,8 +202,8 @@ func (c wantedCheckpoint) report(result cluster.CheckpointReport, failure error)
 	case failure != nil:
 		result.Err = errorText(failure)
 		c.volume.deleteCheckpoint(c.ID)
-	case version == nil:
-		result.Err = errorText(errCheckpointGone)
+	case version == nil: // a report from before a restart may have the cause
+		result.Err = cmp.Or(c.volume.currentReport().Checkpoint(c.ID).Err, errorText(errCheckpointGone))
 	default:
 		result.At, result.Size = version.At.UTC(), version.Size
 	}

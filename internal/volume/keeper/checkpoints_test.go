@@ -3,6 +3,7 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,7 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/containerd/errdefs"
+	"golang.org/x/sys/unix"
+
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/test/need"
 )
 
 // askForCheckpoint lists the checkpoint c1 in all records, and returns what node a reports of it for the volume db.
@@ -194,4 +199,69 @@ func TestDefaultCheckpointPausesOnlyOnce(t *testing.T) {
 	if !strings.Contains(got.Err, "would pause the containers") || freezes.Load() != 1 {
 		t.Errorf("got %+v after %d freezes, want it given up after one", got, freezes.Load())
 	}
+}
+
+func TestCheckpointWaitsForACrashingContainer(t *testing.T) {
+	s := newSwarm(t)
+
+	var freezes atomic.Int32
+	s.a.onFreeze.Store(new(func([]string) error {
+		if freezes.Add(1) <= maxFreezeAttempts {
+			return errdefs.ErrNotFound.WithMessage("container not created")
+		}
+		return nil
+	}))
+
+	if got := s.addCheckpoint(cluster.Checkpoint{ID: "c1", IsDefault: true}); !got.IsComplete() {
+		t.Errorf("got %+v, want a complete checkpoint", got)
+	}
+}
+
+func TestHopelessDefaultCheckpointIsNotBegun(t *testing.T) {
+	s := newSwarm(t)
+	s.a.onFreeze.Store(new(func([]string) error { return errors.New("the containers were paused") }))
+
+	c := cluster.Checkpoint{ID: "c1", Node: "a", IsDefault: true}
+	c.Freeze = time.Nanosecond
+	s.update(func(v *cluster.Volume) { v.Checkpoints = []cluster.Checkpoint{c} })
+	s.a.waitReport("the checkpoint is given up", func(r report) bool {
+		return strings.Contains(r.Checkpoint("c1").Err, "would pause the containers")
+	})
+}
+
+// Each checkpoint takes 6 % of the disk, until there would be too little room for going back.
+func TestNoCheckpointMakesRoomForAnother(t *testing.T) {
+	need.Root(t)
+	t.Parallel()
+	dir := t.TempDir()
+	if err := unix.Mount("disk", dir, "tmpfs", 0, "size=400m"); err != nil {
+		need.Missing(t, "cannot mount a disk: %v", err)
+	}
+	t.Cleanup(func() { must(t, unix.Unmount(dir, unix.MNT_DETACH)) })
+
+	s := newSwarmIn(t, dir)
+	s.addVolume("db")
+	for i, wantErr := range []string{"", "", "", "too little room"} {
+		id := fmt.Sprint(i)
+		s.a.write("db", strings.Repeat(id, 24<<20))
+		got := s.addCheckpoint(cluster.Checkpoint{ID: id, IsDefault: true})
+		if !strings.Contains(got.Err, wantErr) || got.IsComplete() != (wantErr == "") {
+			t.Fatalf("checkpoint %d: got %+v, want the error %q", i, got, wantErr)
+		}
+	}
+
+	s.restoreOn(s.a, cluster.VolumeMove{ID: "back", Source: cluster.SourceCheckpoint, Checkpoint: "0"})
+	s.a.wantContent("db", strings.Repeat("0", 24<<20))
+}
+
+func TestAFormerHomeRestoresItsCheckpoint(t *testing.T) {
+	s := newSwarm(t)
+	s.addCheckpoint(cluster.Checkpoint{ID: "c1", IsDefault: true})
+	s.a.write("db", "later")
+	s.copyToB(time.Hour)
+	s.move(s.b, cluster.SourceCopy)
+	s.a.waitAside("db@1")
+
+	s.restoreOn(s.a, cluster.VolumeMove{ID: "back", Source: cluster.SourceCheckpoint, Checkpoint: "c1"})
+	s.a.wantContent("db", "1")
 }

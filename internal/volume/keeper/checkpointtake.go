@@ -59,7 +59,7 @@ func (k *Keeper) copyParts(ctx context.Context, parts []wantedCheckpoint, fill f
 
 		all = append(all, c)
 	}
-	if err := k.makeRoomForDefaults(all); err != nil {
+	if err := k.checkCostOfDefaults(all); err != nil {
 		return err
 	}
 
@@ -128,6 +128,7 @@ func (k *Keeper) planCopy(ctx context.Context, part wantedCheckpoint) (_ *checkp
 		return nil, nil, err
 	}
 	c.size, c.need, c.files = summary.Size, changed, int64(summary.Files)
+	part.volume.reportSize(summary.Size) // the next plan can then tell that the volume is too large
 
 	unpin, err = k.store.Pin(local, "a checkpoint")
 	return c, unpin, err
@@ -169,11 +170,10 @@ func (s *volumeState) startFrom(ctx context.Context, dir string) (err error) {
 func (k *Keeper) commitCopies(all []*checkpointCopy, at time.Time) error {
 	for _, c := range all {
 		err := c.state.copy.Commit(treecopy.Version{
-			Epoch:  c.original.Epoch,
-			At:     at,
-			Size:   c.size,
-			Node:   k.cfg.NodeID,
-			Shared: max(0, c.size-c.need),
+			Epoch: c.original.Epoch,
+			At:    at,
+			Size:  c.size,
+			Node:  k.cfg.NodeID,
 		})
 		if err != nil {
 			return err

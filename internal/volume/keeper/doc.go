@@ -1,8 +1,7 @@
 // Package keeper does a node's part for the volumes that a swarm keeps track of. The managers decide and write the
 // volume's record; the keeper makes the node's disk agree with it, and sends a report of what the node has. Every step
-// can be repeated, so a crash or a new record may interrupt it anywhere. It never deletes a volume's data, unless
-// another node has confirmed that it received all of it, it was created for a preview that has ended, or it differs
-// from a start copy only by the writes of tasks without any connection. It never deletes across a mount.
+// can be repeated, so a crash or a new record may interrupt it anywhere. It deletes a volume's present data only if
+// that was created for a preview that has ended. For all other versions of the data, versions.go has the rules.
 //
 // # Words
 //
@@ -53,7 +52,8 @@
 //
 // The record lists the checkpoints that the home should have. It copies the volumes of a new one in one freeze, reports
 // the result, and deletes those no longer listed. Unchanged files are hard links to the checkpoint before. The target
-// of a planned move fetches the checkpoints too. A stack's restore fills the copy of a move from a checkpoint.
+// of a planned move fetches the checkpoints too, and after a failover they stay on the former home. A stack's restore
+// fills the copy of a move from a checkpoint.
 //
 // # Clocks
 //
@@ -66,10 +66,12 @@
 //	orders.go      what a record tells the node to do
 //	assignment.go  the loop for one volume, which starts the work of a home, a target or a holder
 //	state.go       what outlasts an assignment: the directory, the notes and the copy
+//	versions.go    which versions of a volume may be deleted, and the one function that does it
 //	report.go      what the managers are told
 //	home.go        the home claims and stamps its data; lease.go renews its lease
 //	serve.go       the home answers pullers; freeze.go freezes companions together
 //	target.go      the target's steps; restore.go has those of a restore
+//	owndisk.go     a move or a restore onto a disk that a user has mounted for the volume
 //	holder.go      the holder's schedule
 //	pull.go        a puller's requests; round.go makes rounds of them
 //	olddata.go     data of earlier epochs; asideindex.go finds it

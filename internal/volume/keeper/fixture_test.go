@@ -69,6 +69,7 @@ type testSwarm struct {
 	mu         sync.Mutex
 	unused     bool // no service mounts the volumes
 	scaledAway bool
+	usedUntil  time.Time
 	images     []protocol.Image           // which no node can pull
 	records    map[string]*cluster.Volume // by ID, which is also the name
 }
@@ -192,6 +193,7 @@ func (s *testSwarm) change(f func()) {
 					InUse:      !s.unused,
 					ScaledAway: s.scaledAway,
 					Images:     s.images,
+					UsedUntil:  s.usedUntil,
 				})
 				list[len(list)-1].Place.Name = "offsite"
 			}
@@ -332,7 +334,9 @@ func (n *testNode) FreezeVolumes(ctx context.Context, names []string, limit time
 		return context.DeadlineExceeded
 	}
 	if hook := n.onFreeze.Load(); hook != nil {
-		return errors.Join((*hook)(names), read(ctx))
+		if err := (*hook)(names); err != nil {
+			return err
+		}
 	}
 	return read(ctx)
 }

@@ -85,6 +85,9 @@ func (h *volumeHome) claimData(ctx context.Context) (volume.Info, error) {
 		return changed
 	})
 	h.epochNoted = err == nil
+	if h.epochNoted {
+		h.discardOwnDiskCopies(ctx)
+	}
 	return local, err
 }
 
@@ -132,6 +135,10 @@ func (h *volumeHome) obtainData(ctx context.Context, stamp volume.Stamp) (volume
 		return volume.Info{}, err
 	case n.Left >= h.orders.Epoch:
 		return volume.Info{}, errMovedOn
+	case n.Held != h.orders.Epoch && h.state.awaitsOwnDisk(h.orders):
+		if err := h.installOnOwnDisk(ctx, n.Settings, stamp); err != nil {
+			return volume.Info{}, err
+		}
 	case n.Held == h.orders.Epoch && (h.keeper.store.WasRemoved(stamp) || reported && !hadData):
 		return volume.Info{}, errMissing
 	case n.Held == h.orders.Epoch, hadData:
@@ -230,11 +237,15 @@ func (h *volumeHome) measure(ctx context.Context) int64 {
 
 	h.state.size = size
 	h.state.sizeExpires = time.Now().Add(min(sizeCacheFactor*time.Since(began), maxSizeAge))
-	h.state.updateReport(func(report *cluster.VolumeReport) {
+	h.state.reportSize(size)
+	return size
+}
+
+// reportSize reports the size of the home's data, if that differs much from the last report.
+func (s *volumeState) reportSize(size int64) {
+	s.updateReport(func(report *cluster.VolumeReport) {
 		if max(size-report.Size, report.Size-size) > size/10 { // each report is a write on every manager
 			report.Size = size
 		}
 	})
-
-	return size
 }

@@ -57,6 +57,10 @@ func (d *oldData) putAside(ctx context.Context) error {
 		}
 	}
 
+	if d.state.awaitsOwnDisk(d.orders) { // the folder stays, and its files are set aside by a copy
+		return nil
+	}
+
 	// A mount point cannot be renamed. Demanding a lease, which this node no longer gets, keeps containers out.
 	if disk, _ := store.FindOwnDisk(local.Name); disk.IsWholeFolder && !local.Leased {
 		stamp := local.Stamp
@@ -90,11 +94,23 @@ func (d *oldData) putAside(ctx context.Context) error {
 
 	d.state.log.Info("put the data of an earlier epoch aside", "as", name, "handed-over", !handedOver.IsZero())
 	delete(d.state.keepUntil, name)
-	d.state.unconnected[name] = d.state.hadNoConnection.Swap(false)
+	if d.state.hadNoConnection.Swap(false) {
+		d.stampUnconnected(name)
+	}
 	return d.state.freeSpace()
 }
 
-// expireAndDescribe deletes handed-over data whose time is up, and describes the rest.
+// stampUnconnected notes that only tasks without a connection have written to the named data. Without that note, the
+// data stays for good, so errors lose nothing.
+func (d *oldData) stampUnconnected(name string) {
+	if v, err := d.keeper.store.Describe(name); err == nil {
+		stamp := v.Stamp
+		stamp.IsUnconnected = true
+		_ = d.keeper.store.SetStamp(v, stamp)
+	}
+}
+
+// expireAndDescribe deletes old data whose time is up, and describes the rest.
 func (d *oldData) expireAndDescribe(ctx context.Context) (list []cluster.AsideData) {
 	if len(d.former) == 0 {
 		return nil
@@ -102,7 +118,9 @@ func (d *oldData) expireAndDescribe(ctx context.Context) (list []cluster.AsideDa
 
 	known := d.state.currentReport().Aside
 	for _, v := range d.keeper.aside.list(d.orders.ID) {
-		if (!v.HandedOver.IsZero() && d.expire(ctx, v)) || d.expireUnvisited(ctx, v) {
+		// An error means that it has to stay, that a container uses it, or that a disk is mounted in it.
+		if d.keeper.deleteVersion(d.describeAside(ctx, v), tidyingUp) == nil {
+			delete(d.state.keepUntil, v.Name)
 			continue
 		}
 
@@ -129,9 +147,26 @@ func (d *oldData) measureOnce(ctx context.Context, v volume.Info, reported int64
 	return size
 }
 
-// expire deletes handed-over data once the volume has not been lost for keepTime, and reports whether it did. While the
+// describeAside returns the record of data that was put aside.
+func (d *oldData) describeAside(ctx context.Context, v volume.Info) dataVersion {
+	move := d.orders.Moving
+	version := dataVersion{aside: v}
+	version.isBeingRestored = move != nil && move.Source == cluster.SourceAside && move.AsideEpoch == v.Epoch
+
+	// The cluster state is not enough: managers of version 0.6.0 also mark the data of tasks that took jobs from a queue.
+	isUnvisited := func(f cluster.FormerHome) bool { return f.IsUnvisited && f.Node == d.orders.Node && f.Epoch == v.Epoch }
+	switch {
+	case !v.HandedOver.IsZero():
+		version.retention, version.isExpired = keptUntilExpiry, d.hasHandoverExpired(ctx, v)
+	case v.IsUnconnected && slices.ContainsFunc(d.former, isUnvisited):
+		version.retention, version.isExpired = keptUntilExpiry, d.hasUnconnectedExpired(v)
+	}
+	return version
+}
+
+// hasHandoverExpired reports whether the volume has not been lost for keepTime since v was handed over. While the
 // volume is lost, this may be the last of its data, so a prune spares it too.
-func (d *oldData) expire(ctx context.Context, v volume.Info) bool {
+func (d *oldData) hasHandoverExpired(ctx context.Context, v volume.Info) bool {
 	k, lost := d.keeper, !d.orders.LostAt.IsZero()
 	now, until := k.cfg.Uptime(), d.state.keepUntil[v.Name]
 	switch {
@@ -149,44 +184,19 @@ func (d *oldData) expire(ctx context.Context, v volume.Info) bool {
 
 	// A node that is cut off would not have heard of a loss.
 	d.state.keepUntil[v.Name] = now + sweepInterval
-	if k.postReports(ctx, nil) != nil || ctx.Err() != nil || k.store.Discard(v, "") != nil {
-		return false
-	}
-
-	delete(d.state.keepUntil, v.Name)
-	return true
+	return k.postReports(ctx, nil) == nil && ctx.Err() == nil
 }
 
-// expireUnvisited deletes what tasks without any connection wrote before a start copy replaced it, and reports whether
-// it did. Only the newest is kept, for keepTime, so that a pipeline which keeps failing cannot fill the disk.
-func (d *oldData) expireUnvisited(ctx context.Context, v volume.Info) bool {
-	// The record is not enough: managers of version 0.6.0 also mark the data of tasks that took jobs from a queue.
-	if !d.state.unconnected[v.Name] {
-		return false
-	}
-
-	isUnvisited, hasNewer := false, false
-	for _, f := range d.former {
-		if f.IsUnvisited && f.Node == d.orders.Node {
-			isUnvisited, hasNewer = isUnvisited || f.Epoch == v.Epoch, hasNewer || f.Epoch > v.Epoch
-		}
-	}
-	if !isUnvisited {
-		return false
-	}
+// hasUnconnectedExpired reports whether the time is up for what tasks without any connection wrote before a start copy
+// replaced it. Only the newest is kept, for keepTime, so that a pipeline which keeps failing cannot fill the disk.
+func (d *oldData) hasUnconnectedExpired(v volume.Info) bool {
+	hasNewer := slices.ContainsFunc(d.former, func(f cluster.FormerHome) bool {
+		return f.IsUnvisited && f.Node == d.orders.Node && f.Epoch > v.Epoch
+	})
 
 	now := d.keeper.cfg.Uptime()
 	d.state.keepUntil[v.Name] = cmp.Or(d.state.keepUntil[v.Name], now+keepTime)
-	if !hasNewer && now < d.state.keepUntil[v.Name] {
-		return false
-	}
-	if d.keeper.store.Remove(ctx, v.Name, true) != nil { // a container uses it, or a disk is mounted in it
-		return false
-	}
-
-	delete(d.state.keepUntil, v.Name)
-	delete(d.state.unconnected, v.Name)
-	return true
+	return hasNewer || now >= d.state.keepUntil[v.Name]
 }
 
 // reuseAsCopy turns handed-over data into the node's copy if it has none, so that only changes have to travel. The
@@ -210,7 +220,8 @@ func (d *oldData) reuseAsCopy() error {
 			}
 		}
 
-		return d.state.copy.Replace(version, func(dir string) error { return d.keeper.store.Discard(v, dir) })
+		reused := func(dir string) dataVersion { return dataVersion{retention: notKept, aside: v, reuseAt: dir} }
+		return d.state.copy.Replace(version, func(dir string) error { return d.keeper.deleteVersion(reused(dir), tidyingUp) })
 	}
 
 	return nil

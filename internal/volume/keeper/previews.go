@@ -14,7 +14,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
-	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
@@ -105,7 +104,8 @@ func (k *Keeper) findUnrecorded() map[string][]func() error {
 
 		state := &volumeState{dir: filepath.Join(k.store.CopiesDir(), d.Name())}
 		if n, _ := state.readNotes(); n.Mark != "" {
-			removals[n.Mark] = append(removals[n.Mark], func() error { return onefs.RemoveAll(state.dir) })
+			whole := dataVersion{retention: notKept, copyDir: state.copyDir(), otherDirs: []string{state.dir}}
+			removals[n.Mark] = append(removals[n.Mark], func() error { return k.deleteVersion(whole, tidyingUp) })
 		}
 	}
 	return removals
@@ -177,7 +177,7 @@ func (h *volumeHome) makePreviewCopies(ctx context.Context, copies []*previewCop
 		}
 		defer func() {
 			_ = c.state.removeCopy() // or it goes with the preview
-			_ = os.RemoveAll(filepath.Join(c.state.dir, indexesDirName))
+			_ = removeScratch(c.state.indexDir())
 			c.state.unlockCopy(h.orders)
 		}()
 

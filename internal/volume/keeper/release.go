@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine/volume"
-	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
@@ -49,17 +49,21 @@ func (k *Keeper) sweep(ctx context.Context, assigned map[string]*volumeState, un
 	var errs []error
 	dirs, _ := os.ReadDir(k.store.CopiesDir()) // most nodes have none
 	for _, d := range dirs {
-		switch id := d.Name(); {
-		case assigned[id] != nil, id == cacheDirName && len(assigned) > 0:
-		case unused[id] == 0:
-			unused[id] = k.cfg.Uptime() + keepTime
-		case k.cfg.Uptime() <= unused[id], k.strandedCopy(id) != nil:
-		case k.mayBeLastCopy(ctx, id):
-			unused[id] = k.cfg.Uptime() + keepTime
-		default:
+		id := d.Name()
+		if assigned[id] != nil || (id == cacheDirName && len(assigned) > 0) {
+			continue
+		}
+
+		state := volumeState{dir: filepath.Join(k.store.CopiesDir(), id)}
+		unused[id] = cmp.Or(unused[id], k.cfg.Uptime()+keepTime)
+		leftovers := state.describeLeftovers(k.cfg.Uptime() > unused[id])
+		if leftovers.isExpired && (k.strandedCopy(id) != nil || k.mayBeLastCopy(ctx, id)) {
+			leftovers.retention, unused[id] = keptForGood, k.cfg.Uptime()+keepTime
+		}
+
+		if err := k.deleteVersion(leftovers, tidyingUp); !errors.Is(err, errVersionKept) {
 			delete(unused, id)
-			state := volumeState{dir: filepath.Join(k.store.CopiesDir(), id)}
-			errs = append(errs, state.removeFiles())
+			errs = append(errs, err)
 		}
 	}
 
@@ -117,19 +121,4 @@ func (k *Keeper) Warnings() (warnings []string) {
 	}
 
 	return warnings
-}
-
-// removeFiles removes the state's directory, but for a note that its data has left.
-func (s *volumeState) removeFiles() error {
-	if err := s.removeCopy(); err != nil {
-		return err
-	}
-	if err := onefs.RemoveAll(filepath.Join(s.dir, checkpointsDirName)); err != nil {
-		return err
-	}
-	if n, _ := s.readNotes(); n.Left != 0 {
-		return os.RemoveAll(filepath.Join(s.dir, indexesDirName))
-	}
-
-	return onefs.RemoveAll(s.dir)
 }

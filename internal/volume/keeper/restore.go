@@ -12,7 +12,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/durable"
-	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/volume/restic"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -97,16 +96,15 @@ func (t *moveTarget) restoreSettings(ctx context.Context, backup cluster.BackupR
 
 // withRestoreDir calls use with an empty directory for a restored backup, and then removes whatever is left of it.
 func (s *volumeState) withRestoreDir(use func(dir string) error) error {
-	staging := filepath.Join(s.dir, restoreDirName)
-	if err := onefs.RemoveAll(staging); err != nil {
+	if err := s.removeRestoreDir(); err != nil {
 		return err
 	}
 
-	dir := filepath.Join(staging, restic.DataDir)
+	dir := filepath.Join(s.dir, restoreDirName, restic.DataDir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	defer onefs.RemoveAll(staging)
+	defer s.removeRestoreDir()
 
 	return use(dir)
 }
@@ -169,7 +167,7 @@ func (t *moveTarget) copyFrom(ctx context.Context, source treecopy.Source, size 
 	if err := t.state.checkRoomFor(ctx, size); err != nil {
 		return explainLackOfRoom(err)
 	}
-	defer os.RemoveAll(source.IndexDir)
+	defer removeScratch(source.IndexDir)
 
 	_, err := t.state.pullLocally(ctx, source)
 	return explainLackOfRoom(err)

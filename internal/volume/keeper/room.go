@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"strings"
 
@@ -47,8 +46,8 @@ func (s *volumeState) reserveSpace() {
 
 // freeSpace removes as much as it can of the reserve and the indexes, whose loss costs only time.
 func (s *volumeState) freeSpace() error {
-	reserveErr := os.RemoveAll(filepath.Join(s.dir, reserveFileName))
-	indexesErr := os.RemoveAll(filepath.Join(s.dir, indexesDirName))
+	reserveErr := removeScratch(filepath.Join(s.dir, reserveFileName))
+	indexesErr := removeScratch(s.indexDir())
 	return errors.Join(reserveErr, indexesErr)
 }
 
@@ -195,11 +194,15 @@ const roomCheckBytes = 4 << 20
 type meteredPass struct {
 	io.Closer
 	body          io.Reader
-	state         *volumeState
+	state         *volumeState // nil lets the pass through
 	read, checked int64
 }
 
 func (m *meteredPass) Read(b []byte) (int, error) {
+	if m.state == nil {
+		return m.body.Read(b)
+	}
+
 	if m.read-m.checked > roomCheckBytes {
 		var toApply int64
 		if m.state.copy.Version != nil { // the pass goes to the journal first

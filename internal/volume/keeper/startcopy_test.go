@@ -136,18 +136,21 @@ func TestDataOfATaskWithoutConnectionsIsKeptOnceAndForADay(t *testing.T) {
 	s.rollBackRelease("second", false)
 
 	s.a.waitAside("db@2")
-	s.ahead.Add(int64(keepTime))
-	s.a.waitAside()
+
+	// The day begins anew with a restart, at a moment that the test cannot see.
+	s.a.start()
+	waitFor(t, "the data has expired", func() bool {
+		s.ahead.Add(int64(keepTime))
+		return len(s.a.keeper.aside.list("db")) == 0
+	})
 }
 
 func TestSetAsideDataThatMayHoldWorkIsNeverDeleted(t *testing.T) {
 	for name, setAside := range map[string]func(*testSwarm){
 		"the task has connected": func(s *testSwarm) { s.rollBackRelease("first", true) },
-		"an earlier daemon has set it aside": func(s *testSwarm) {
+		"a user has mounted it": func(s *testSwarm) {
 			s.rollBackRelease("first", false)
-			s.a.start()
-			s.a.keeper.maxStartDelay = time.Minute
-			s.a.waitUsable("db")
+			must(s.t, s.a.run("plain", "db@1"), s.a.Stop(s.t.Context(), "plain", engine.StopOptions{}))
 		},
 		"a disk is mounted in it": func(s *testSwarm) {
 			s.rollBackRelease("first", false)

@@ -16,7 +16,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/durable"
-	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/treecopy"
 )
@@ -25,6 +24,7 @@ import (
 const (
 	copyDirName    = "copy"
 	restoreDirName = "restore"
+	asideDirName   = "aside"
 	indexesDirName = "indexes" // one directory for each node that pulls from this one
 	notesFileName  = "notes.json"
 	notesFormat    = durable.Format(1)
@@ -63,10 +63,11 @@ type volumeState struct {
 	size        int64 // of the home's data, as last measured
 	sizeExpires time.Time
 
-	received atomic.Int64 // bytes, since the last move began
-	reserved atomic.Int64 // bytes that are still to be written; see reserveRoom
-	files    atomic.Int64 // in the data that is copied, or 0 if that is on another node; see measureSource
-	lastExec string       // the latest command before a backup
+	received  atomic.Int64 // bytes, since the last move began
+	reserved  atomic.Int64 // bytes that are still to be written; see reserveRoom
+	files     atomic.Int64 // in the data that is copied, or 0 if that is on another node; see measureSource
+	lastPause atomic.Int64 // nanoseconds that the latest frozen pass for the node's copy took, which bounds its pause
+	lastExec  string       // the latest command before a backup
 
 	// settingsUnread means that the latest restore could not read the backup's labels and quota.
 	settingsUnread atomic.Bool
@@ -75,10 +76,8 @@ type volumeState struct {
 	keepUntil map[string]time.Duration
 
 	// hadNoConnection means that the latest restore of a checkpoint is to replace only the writes of tasks without a
-	// connection. unconnected has the names under which such data was put aside; only [oldData] uses it. Neither is
-	// stored, so a restart keeps that data for good.
+	// connection. It goes into the stamp of that data, unless a restart comes first.
 	hadNoConnection atomic.Bool
-	unconnected     map[string]bool
 
 	// Keeper.mu guards the rest.
 	assignment *assignment // the latest, which may be canceled
@@ -97,10 +96,21 @@ func newVolumeState(k *Keeper, record protocol.Volume) *volumeState {
 		sizeMu: make(semaphore, 1),
 		report: record.Reports[k.cfg.NodeID],
 
-		carryMu:     make(semaphore, 1),
-		turns:       map[string]*pullerTurn{},
-		keepUntil:   map[string]time.Duration{},
-		unconnected: map[string]bool{},
+		carryMu:   make(semaphore, 1),
+		turns:     map[string]*pullerTurn{},
+		keepUntil: map[string]time.Duration{},
+	}
+}
+
+// stateIn returns a state for a further copy of the volume, in a folder of this state.
+func (s *volumeState) stateIn(path ...string) *volumeState {
+	return &volumeState{
+		keeper: s.keeper,
+		id:     s.id,
+		name:   s.name,
+		dir:    filepath.Join(s.dir, filepath.Join(path...)),
+		log:    s.log,
+		copyMu: make(semaphore, 1),
 	}
 }
 
@@ -201,21 +211,6 @@ func (s *volumeState) abortPasses(cause error) error {
 		return s.removeCopy()
 	}
 	return s.copy.Rollback()
-}
-
-// removeCopy renames the copy first, so that half of it never passes for the whole.
-func (s *volumeState) removeCopy() error {
-	s.copy = nil
-	dir := filepath.Join(s.dir, copyDirName)
-	gone := dir + durable.TempSuffix
-	if err := onefs.RemoveAll(gone); err != nil {
-		return err
-	}
-	if err := durable.Rename(dir, gone); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-
-	return onefs.RemoveAll(gone)
 }
 
 // ListCopies returns the IDs of the volumes that have a copy in the engine's directory for them. It needs no keeper.

@@ -49,11 +49,13 @@ func (t *moveTarget) receiveStep(ctx context.Context) error {
 	if err := t.checkNameFree(ctx); err != nil {
 		return err
 	}
-	if err := t.checkOwnDisk(); err != nil {
+
+	usesOwnDisk, err := t.keeper.judgeOwnDisk(t.orders)
+	if err != nil {
 		return err
 	}
 	if done == cluster.StepLast {
-		if err := t.checkFinalCopy(ctx); err != nil {
+		if err := t.checkFinalCopy(ctx, usesOwnDisk); err != nil {
 			return err
 		}
 	}
@@ -83,7 +85,7 @@ func (t *moveTarget) receiveStep(ctx context.Context) error {
 
 // checkFinalCopy returns an error if the data that the target has reported as final is gone, as after a boot without
 // its disk. A recovery waits for a lease to run out, so there is time for that.
-func (t *moveTarget) checkFinalCopy(ctx context.Context) error {
+func (t *moveTarget) checkFinalCopy(ctx context.Context, usesOwnDisk bool) error {
 	if err := t.state.lockCopy(ctx); err != nil {
 		return err
 	}
@@ -92,6 +94,9 @@ func (t *moveTarget) checkFinalCopy(ctx context.Context) error {
 	if !t.puller.hasFinalCopy() {
 		return fmt.Errorf("the target has lost its replica of volume %s: see whether its disk is mounted",
 			t.orders.Name)
+	}
+	if t.state.copy.Version.IsForOwnDisk != usesOwnDisk {
+		return fmt.Errorf("a disk for volume %s was mounted or unmounted meanwhile: try again", t.orders.Name)
 	}
 	return nil
 }
@@ -110,34 +115,6 @@ func (t *moveTarget) checkNameFree(ctx context.Context) error {
 	}
 
 	return err
-}
-
-// checkOwnDisk returns an error if the move's data would take the place of a disk that a user has given the volume.
-func (t *moveTarget) checkOwnDisk() error {
-	disk, err := t.keeper.store.FindOwnDisk(t.orders.Name)
-	if err != nil || disk.Path == "" {
-		return err
-	}
-
-	// In a failover the data matters more than its disk. And a link to a disk that has died must not block a restore.
-	_, dataErr := t.keeper.findData(t.orders)
-	isFailover := t.orders.Moving.Source == cluster.SourceCopy
-	if (isFailover && !disk.IsWholeFolder) || (disk.IsLink && errors.Is(dataErr, errVanished)) {
-		t.state.log.Warn("the volume will not be on its own disk, which is set aside", "disk", disk.Path)
-		return nil
-	}
-
-	// After these steps, a restore sets aside only the folder that the disk has covered.
-	warning := " Keep the disk's files: the data that is then set aside does not have them."
-	if disk.IsWholeFolder {
-		warning = ""
-	}
-
-	if err := t.keeper.store.CheckReplaceable(t.orders.Name); err != nil {
-		return fmt.Errorf("%w. Stop what uses the volume, %s, and try again.%s Guide: shoal docs volumes",
-			err, t.keeper.store.DescribeDetaching(t.orders.Name, disk), warning)
-	}
-	return nil
 }
 
 // fetchImages keeps downloads out of the pause, and tasks from stopping for a node that could not start them.
@@ -173,6 +150,9 @@ func (t *moveTarget) tryStep(ctx context.Context, move moveOrders) error {
 	}
 
 	if err := t.state.copy.Settle(ctx); err != nil {
+		return err
+	}
+	if err := t.prepareOwnDisk(ctx); err != nil {
 		return err
 	}
 

@@ -37,8 +37,10 @@ type Version struct {
 	// Move and Next are set if this state is final: it begins the epoch Next if that move completes.
 	Move string `json:",omitempty"`
 	Next uint64 `json:",omitempty"`
-	// Shared is the part of Size whose files an earlier copy has too.
-	Shared int64 `json:",omitempty"`
+	// IsForOwnDisk means that a final state is to be written to a disk that a user has mounted for the volume. SavedDisk
+	// identifies that disk once its former files have been set aside.
+	IsForOwnDisk bool   `json:",omitempty"`
+	SavedDisk    string `json:",omitempty"`
 }
 
 // record is the content of copy.json.

@@ -253,12 +253,13 @@ func (b *planBuilder) beginRecoveries() {
 }
 
 // mayRecoverOn reports whether the node's copies may take over without a user. Overdue ones may not: they would lose
-// far more than the interval that the user has accepted. Nor may those for which only a hostname vouches.
+// far more than the interval that the user has accepted. Nor may those for which only a hostname vouches. A node
+// that would refuse the data must not keep the others from their turn.
 func (b *planBuilder) mayRecoverOn(g *homes.Group, nodeID string) bool {
 	isDoubtful := func(v *cluster.Volume) bool {
 		c, _ := homes.RecoverableOn(v, nodeID)
 		return c.Epoch != v.Epoch || homes.IsOverdue(v, c.At, v.LostAt) ||
-			slices.Contains(homes.Rejoined(b.snap, v), nodeID)
+			slices.Contains(homes.Rejoined(b.snap, v), nodeID) || v.Reports[nodeID].IsObstructed
 	}
 
 	n, ok := b.node(nodeID)
