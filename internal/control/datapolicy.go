@@ -145,7 +145,7 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service, c
 
 	var warnings []string
 	if !cluster.BehaviorOf(s.Spec.Labels).StaysWithData { // the plan of its deploy says so
-		warnings = []string{s.Spec.Name + " " + homes.DescribeStay(names)}
+		warnings = []string{s.Spec.Name + " " + homes.DescribeStay(snap, s)}
 	}
 	for _, name := range names {
 		all := slices.Collect(snap.VolumesByName(name))

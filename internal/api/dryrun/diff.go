@@ -125,6 +125,7 @@ func (c comparison) diffServices() ([]shoalapi.DryRunChange, error) {
 	for i := range out {
 		out[i].Tasks = countTaskChanges(c.before, c.after, out[i].ID)
 		out[i].Notes = append(out[i].Notes, describeStay(c.before, c.after, out[i].ID)...)
+		out[i].Notes = append(out[i].Notes, describeFailover(c.before, c.after, out[i].ID)...)
 		out[i].Notes = append(out[i].Notes, describeSharing(c.before, c.after, out[i].ID)...)
 		out[i].Notes = append(out[i].Notes, describeUpdateOrder(c.after, out[i])...)
 		out[i].Notes = append(out[i].Notes, describeHold(c.after, out[i].ID)...)

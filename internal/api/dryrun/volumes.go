@@ -144,9 +144,9 @@ func describeStay(before, after *store.Snapshot, id string) (notes []string) {
 
 	old, existed := store.Get[*cluster.Service](before, id)
 	next := homes.NextTask(s, 1)
-	if homes.Follows(after, next) &&
+	if homes.Follows(after, next) && homes.DescribeFailover(after, s) == "" &&
 		(!existed || !homes.HasVolumes(&old.Spec.TaskTemplate) || hasAnchor(s) && !hasAnchor(old)) {
-		notes = append(notes, homes.DescribeStay(homes.Names(next)))
+		notes = append(notes, homes.DescribeStay(after, s))
 	}
 
 	name := s.Spec.Labels[cluster.LabelTogether]
@@ -155,6 +155,21 @@ func describeStay(before, after *store.Snapshot, id string) (notes []string) {
 		notes = append(notes, "runs on one node with "+name+", and moves with it")
 	}
 	return notes
+}
+
+// describeFailover tells what a service would lose in a failover, if that is new.
+func describeFailover(before, after *store.Snapshot, id string) []string {
+	s, exists := store.Get[*cluster.Service](after, id)
+	if !exists || !homes.HasVolumes(&s.Spec.TaskTemplate) {
+		return nil
+	}
+
+	note := homes.DescribeFailover(after, s)
+	old, existed := store.Get[*cluster.Service](before, id)
+	if note == "" || (existed && homes.DescribeFailover(before, old) == note) {
+		return nil
+	}
+	return []string{note}
 }
 
 // describeSharing tells what would change about which tasks see a service's files. On a single node they all do.

@@ -43,6 +43,10 @@ func outdatesVolumes(e store.Event) bool {
 	switch e.Kind {
 	case cluster.KindService:
 		return mountsVolumes(e.Old) || mountsVolumes(e.New)
+	case cluster.KindTask: // see homes.FindLastUse
+		old, _ := e.Old.(*cluster.Task)
+		t, _ := e.New.(*cluster.Task)
+		return old != nil && t != nil && !old.EndedAt.Equal(t.EndedAt) && homes.HasVolumes(&t.Spec)
 	case cluster.KindStack:
 		old, _ := e.Old.(*cluster.Stack)
 		s, _ := e.New.(*cluster.Stack)
@@ -93,7 +97,7 @@ func nextVolumes(old volumeView, snap *store.Snapshot, rebuild bool) volumeView 
 			next.refusing[v.Moving.ID] = cmp.Or(old.refusing[v.Moving.ID], time.Now())
 		}
 
-		// The images of a move come from tasks, whose events cause no rebuild.
+		// The images of a move come from tasks, most of whose events cause no rebuild.
 		isCurrent := false
 		for ; len(rest) > 0 && rest[0].ID <= v.ID; rest = rest[1:] {
 			isCurrent = rest[0] == v && !rebuild && v.Moving == nil
@@ -191,6 +195,7 @@ func volumeFor(snap *store.Snapshot, v *cluster.Volume, node string) protocol.Vo
 		out.Images = imagesFor(snap, v)
 	} else if node != v.Home && slices.Contains(out.CopyOn, node) {
 		out.Images, out.Mark = imagesOfUsers(snap, v), snap.DataMarkOf(v)
+		out.UsedUntil = homes.FindLastUse(snap, v)
 	}
 
 	if snap.Swarm().IsDrill() {
@@ -332,6 +337,8 @@ func planVolumeReports(snap *store.Snapshot, batch []*report) []store.Change {
 			if !ok || !slices.Contains(stored.Nodes(), r.NodeID) {
 				continue
 			}
+
+			reported.IsObstructed = reported.IsObstructed && snap.ManagersSupport(cluster.Level8)
 
 			v := cmp.Or(changed[id], stored)
 			if last := v.Reports[r.NodeID]; reported.Epoch < min(last.Epoch, v.Epoch) || equalEncoding(last, reported) {

@@ -77,6 +77,18 @@ func RecoverableOn(v *cluster.Volume, nodeID string) (Copy, bool) {
 	return Copy{}, false
 }
 
+// runPerPause keeps the pauses for copies below 1 % of the time, where no user has chosen the interval.
+const runPerPause = 100
+
+// ChooseCopyInterval returns the time until a volume's next copy, if its last copies have paused the containers for
+// that long. An automatic failover loses the writes since the last copy, so it shortens the default interval.
+func ChooseCopyInterval(s cluster.VolumeSettings, pause time.Duration) time.Duration {
+	if s.Every > 0 || s.RecoverAfter == 0 {
+		return s.CopyInterval()
+	}
+	return min(max(s.RecoverAfter, runPerPause*pause), s.CopyInterval())
+}
+
 // isLate reports whether a copy made at copiedAt has missed a whole interval.
 func isLate(v *cluster.Volume, copiedAt, now time.Time) bool {
 	return now.Sub(copiedAt) > 2*v.Settings.CopyInterval()+lateSlack

@@ -239,8 +239,13 @@ func nextTaskWith(svc *cluster.Service, slot int, name string) *cluster.Task {
 	return nil
 }
 
-// DescribeStay completes a sentence about a service that begins to follow the named volumes.
-func DescribeStay(names []string) string {
+// DescribeStay completes a sentence about a service that begins to follow its volumes.
+func DescribeStay(snap *store.Snapshot, svc *cluster.Service) string {
+	if failover := DescribeFailover(snap, svc); failover != "" {
+		return failover
+	}
+
+	names := Names(NextTask(svc, 1))
 	if slices.ContainsFunc(names, cluster.IsAnchor) {
 		return "uses a folder of its node, so it stays there, and waits if that node is down or drained; " +
 			"if one node has the data already, name it in deploy.placement.constraints"

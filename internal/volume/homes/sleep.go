@@ -1,6 +1,9 @@
 package homes
 
 import (
+	"slices"
+	"time"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -32,4 +35,22 @@ func FindSleepingDumper(snap *store.Snapshot, v *cluster.Volume) *cluster.Servic
 func HasNewData(v *cluster.Volume, state *sleep.State) bool {
 	saved := v.BackupState().Saved
 	return saved.At.Before(state.UsedUntil) || saved.Err != ""
+}
+
+// FindLastUse returns when a task may last have written to a volume whose stack sleeps or is falling asleep, or else
+// zero. A program such as Redis saves its data only when it is stopped.
+func FindLastUse(snap *store.Snapshot, v *cluster.Volume) (last time.Time) {
+	for _, user := range v.Users {
+		svc, exists := snap.ServiceByName(user.Service)
+		if !exists || !(svc.Sleep.Is(sleep.Settling) || svc.Sleep.Is(sleep.Asleep)) {
+			continue
+		}
+
+		times := []time.Time{last, svc.Sleep.UsedUntil}
+		for t := range snap.TasksByService(svc.ID) {
+			times = append(times, t.EndedAt)
+		}
+		last = slices.MaxFunc(times, time.Time.Compare)
+	}
+	return last
 }

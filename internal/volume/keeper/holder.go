@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // quietFailures is the number of failed copies in a row that are not reported. The home may be a moment behind.
@@ -53,7 +54,7 @@ func (c *copyHolder) keepCopy(ctx context.Context) {
 	}
 
 	failures := 0
-	for wait.Sleep(ctx, c.untilDue()) == nil {
+	for c.waitUntilDue(ctx) == nil {
 		pause := checkInterval // rounds may take longer than the interval, and containers must run too
 		if err := c.renewCopy(ctx); err == nil || ctx.Err() != nil {
 			failures = 0
@@ -135,6 +136,16 @@ func isDiskFault(err error) bool {
 	return isFull(err) || slices.Contains([]unix.Errno{unix.EIO, unix.EROFS, unix.EDQUOT, unix.ENOTSUP}, errno)
 }
 
+// waitUntilDue waits for the next copy, which the record may bring forward meanwhile.
+func (c *copyHolder) waitUntilDue(ctx context.Context) error {
+	for left := c.untilDue(); left > 0; left = c.untilDue() {
+		if err := wait.Sleep(ctx, min(left, checkInterval)); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
 // untilDue returns the time left until the next copy.
 func (c *copyHolder) untilDue() time.Duration {
 	report := c.state.currentReport()
@@ -143,12 +154,16 @@ func (c *copyHolder) untilDue() time.Duration {
 		return 0
 	}
 
-	// After a failover, the new code would run on the old schema.
-	if report.CopiedAt.Before(c.orders.MigratedAt) && c.orders.MigratedAt.Before(c.keeper.cfg.Now()) {
-		return 0
+	// After a failover, the new code would run on the old schema, or a sleeping stack would lack its last writes.
+	for _, change := range []time.Time{c.orders.MigratedAt, c.keeper.latestRecords()[c.orders.ID].UsedUntil} {
+		if report.CopiedAt.Before(change) && change.Before(c.keeper.cfg.Now()) {
+			return 0
+		}
 	}
 
-	return c.orders.Settings.CopyInterval() - age
+	// Each holder has a pause of its own.
+	pauses := time.Duration(c.state.lastPause.Load()) * time.Duration(len(c.orders.CopyOn))
+	return homes.ChooseCopyInterval(c.orders.Settings, pauses) - age
 }
 
 // renewCopy copies the volume and its companions as they are at one moment.

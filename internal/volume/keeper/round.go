@@ -66,7 +66,9 @@ func (rd *round) copyRunning(ctx context.Context) error {
 		return err
 	}
 
+	var pause time.Duration
 	if slices.ContainsFunc(rd.passes, func(p treecopy.Pass) bool { return !p.Consistent }) {
+		began := time.Now()
 		frozen := request{Kind: kindFrozen, Round: rand.Text(), Members: len(rd.members)}
 		if err := rd.pullAll(ctx, frozen); err != nil {
 			// The longest limit of the round's volumes is the one that has run out.
@@ -75,8 +77,12 @@ func (rd *round) copyRunning(ctx context.Context) error {
 			})
 			return explainFreeze(err, lastPass, m.orders.Name, m.orders.Settings)
 		}
+		pause = time.Since(began)
 	}
 
+	for _, m := range rd.members {
+		m.state.lastPause.Store(int64(pause))
+	}
 	return rd.commit(ctx)
 }
 
