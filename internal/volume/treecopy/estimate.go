@@ -15,6 +15,8 @@ const (
 	// The speed of reading is the best of sampleRounds readings of sampleBytes.
 	sampleBytes  = 48 << 20
 	sampleRounds = 3
+	// negligibleRead spares small volumes the further readings.
+	negligibleRead = 100 * time.Millisecond
 	// readMargin allows for the changed blocks, which a freeze also has to write, and for a busy machine.
 	readMargin = 2
 )
@@ -54,6 +56,9 @@ func (src Source) EstimateFreeze(ctx context.Context) (time.Duration, error) {
 		whole := time.Duration(float64(time.Since(began)) * max(1, float64(total)/sampleBytes))
 		if round == 0 || whole < best {
 			best = whole
+		}
+		if best < negligibleRead {
+			break
 		}
 	}
 	return listing + readMargin*best, context.Cause(ctx)
