@@ -98,6 +98,38 @@ func (s *submission) warnOfNestedVolumes(spec *swarm.ServiceSpec, ofImage []stri
 	}
 }
 
+// warnOfMovedVolumes names each new VOLUME of a service's image that contains a named volume which the service has had.
+// Postgres 18 has moved its data that way, and starts empty beside the files of 17. A VOLUME that has always been
+// there is harmless, as with a named volume for the uploads of WordPress. olds and declared have an element for each
+// service.
+func (s *submission) warnOfMovedVolumes(olds []*cluster.Service, declared []control.ImageVolumes) {
+	for i, old := range olds {
+		// Only then do the old mounts show what the old image has declared.
+		if old == nil || !cluster.BehaviorOf(old.Spec.Labels).FindsImageVolumes || !cluster.WantsSlotVolumes(&old.Spec) {
+			continue
+		}
+
+		spec, had := &s.Services[i].Spec, old.Spec.TaskTemplate.ContainerSpec.Mounts
+		c := spec.TaskTemplate.ContainerSpec
+		for _, target := range declared[i].Paths {
+			target = path.Join("/", target)
+			isThere := func(m mount.Mount) bool { return path.Clean(m.Target) == target }
+			if slices.ContainsFunc(had, isThere) || slices.ContainsFunc(c.Mounts, isThere) || cluster.ShieldsCode(c, target) {
+				continue
+			}
+
+			for _, m := range c.Mounts {
+				isInside := m.Type == mount.TypeVolume && cluster.HoldsData(m) && strings.HasPrefix(m.Target, target+"/")
+				if isInside && slices.ContainsFunc(had, func(o mount.Mount) bool { return o.Source == m.Source }) {
+					s.warn("the new image of %s has the VOLUME %s, above the volume %s at %s, so it may start empty "+
+						"and keep its data outside that volume: see the image's notes on upgrading",
+						spec.Name, target, m.Source, m.Target)
+				}
+			}
+		}
+	}
+}
+
 // warnOfTransientVolumes names the data that Compose would keep, and that the stack's compatibility mode does not.
 func (s *submission) warnOfTransientVolumes(declared []control.ImageVolumes) {
 	var places []string

@@ -80,6 +80,23 @@ func TestAVolumeOfTheImageInsideANamedVolumeGetsAWarning(t *testing.T) {
 	}
 }
 
+func TestAVolumeOfTheImageThatMovesAboveANamedVolumeGetsAWarning(t *testing.T) {
+	const warning = "the new image of s_db has the VOLUME /var/db, above the volume data at /var/db/data"
+	inside := func(s *swarm.ServiceSpec) {
+		s.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/var/db/data"}}
+	}
+
+	for first, want := range map[int]bool{1: true, 100: false} { // 100 has that VOLUME already
+		withStacks(t, func(r stackRig) {
+			r.submit(part("db", first, corrected, inside))
+			out := r.submit(part("db", 101, corrected, inside))
+			if got := strings.Join(out.Warnings, "\n"); strings.Contains(got, warning) != want {
+				r.Errorf("after version %d: got %q, want a warning: %v", first, got, want)
+			}
+		})
+	}
+}
+
 func TestOlderStackKeepsItsTasksAndTheirNode(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		withAddition := func(version int, options ...specOption) shoalapi.SubmittedService {

@@ -94,6 +94,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 
 	if sub.isFromFiles() {
 		sub.joinFollowers(olds)
+		sub.warnOfMovedVolumes(olds, declared)
 		sub.addSlotVolumes(declared)
 		sub.warnOfTransientVolumes(declared)
 		return sub.inheritSlotVolumes(snap)
