@@ -33,7 +33,10 @@ type Service struct {
 	Leftovers []swarm.ServiceSpec
 	// KeptNewImage means that it has a failed revision's image, which must stay for the sake of its data.
 	KeptNewImage bool
-	// Live is nil if the service was removed by hand.
+	// WasPruned means that a failed revision has removed it, and that it must stay away: another service has upgraded
+	// its data.
+	WasPruned bool
+	// Live is nil if the service was removed.
 	Live *swarm.ServiceSpec
 }
 
@@ -64,6 +67,8 @@ func Find(s Service) []Change {
 	switch {
 	case s.Deployed == nil:
 		return []Change{{Kind: shoalapi.HandAdded}}
+	case s.WasPruned:
+		return nil
 	case s.Live == nil:
 		return []Change{{Kind: shoalapi.HandRemoved}}
 	case s.isUntouched():
@@ -155,6 +160,11 @@ func Without(s Service, changes []Change, spec *swarm.ServiceSpec) swarm.Service
 	fields[platformsField] = fields[imageField]
 	deployed := newTree(withoutPolicy(s.Deployed))
 	return newTree(withoutPolicy(spec)).take(deployed, func(f field) bool { return fields[f] })
+}
+
+// WithImageOf returns spec with the image of source, and with that image's platforms.
+func WithImageOf(source, spec *swarm.ServiceSpec) swarm.ServiceSpec {
+	return newTree(spec).take(newTree(source), func(f field) bool { return f == imageField || f == platformsField })
 }
 
 // Merge returns onto with the fields that differ between from and to as to has them. The result lacks the settings of

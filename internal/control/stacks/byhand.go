@@ -187,8 +187,7 @@ func keepMigrationIdle(known byhand.Service, spec swarm.ServiceSpec) swarm.Servi
 // noteKept says where a service does not get what the command has asked for, and how to get it.
 func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSpec, restrictions []string) {
 	if known.KeptNewImage && cluster.ImageOf(merged) != cluster.ImageOf(own) {
-		s.warn("%s keeps the image of a failed revision, which may have upgraded its data: "+
-			"to go back, run 'shoal stack rollback %s'", own.Name, s.stack)
+		s.warnOfKeptImage(own.Name)
 	}
 	if len(restrictions) == 0 {
 		return

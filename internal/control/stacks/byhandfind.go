@@ -51,7 +51,7 @@ func findHandChanges(snap *store.Snapshot, name string) *handChanges {
 	}
 	for service, spec := range revisions[0].specs {
 		if _, exists := h.services[service]; !exists && mustExist(service, revisions) {
-			h.services[service] = byhand.Service{Deployed: &spec}
+			h.services[service] = byhand.Service{Deployed: &spec, WasPruned: wasPruned(service, revisions)}
 		}
 	}
 
@@ -63,11 +63,21 @@ func findHandChanges(snap *store.Snapshot, name string) *handChanges {
 	return h
 }
 
-// mustExist reports whether only a person can have caused the absence of a service of the first of the revisions.
+// mustExist reports whether a service of the first of the revisions is missed. A later revision that has not gone back
+// may have removed it on purpose.
 func mustExist(service string, revisions []knownRevision) bool {
 	return revisions[0].WasLive && !slices.ContainsFunc(revisions, func(r knownRevision) bool {
 		_, isPart := r.specs[service]
 		return !isPart && !r.hasGoneBack()
+	})
+}
+
+// wasPruned reports whether a failed revision has removed a service, and has not brought it back. It does that if the
+// service that took over a volume stays.
+func wasPruned(service string, revisions []knownRevision) bool {
+	return slices.ContainsFunc(revisions, func(r knownRevision) bool {
+		_, isPart := r.specs[service]
+		return (!isPart && len(r.Stayed) > 0) || slices.Contains(r.Pruned, service)
 	})
 }
 
@@ -102,6 +112,9 @@ func (h *handChanges) describeService(
 		switch {
 		case known.Deployed == nil:
 			known.Deployed = spec
+			if r.KeptImages[name] == cluster.ImageOf(&s.Spec) {
+				known.Leftovers, known.KeptNewImage = append(known.Leftovers, byhand.WithImageOf(&s.Spec, spec)), true
+			}
 		case h.isAhead(r, name):
 		case slices.Contains(r.Stayed, name):
 			known.Leftovers = append(known.Leftovers, *spec)

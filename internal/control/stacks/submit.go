@@ -37,6 +37,8 @@ type submission struct {
 	leftovers []string
 	// abandoned names the services of failed revisions that it removes, even without Prune.
 	abandoned []string
+	// carried is what it leaves in place of failed revisions.
+	carried failedLeftovers
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
 
@@ -265,6 +267,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	revision := sub.newRevision(ctx, rehearsal.snapshot())
 	written := rollout.Specs(revision.Services)
 	revision.Services = merge.listRecordedSpecs(ctx, rehearsal.snapshot(), sub, written)
+	sub.carryLeftovers(before, merge.handChanges, written, revision.Services)
 	sub.out.ChangesByHand = merge.report(before, rehearsal.snapshot(), sub)
 	sub.warnOfRevertedImages(merge.handChanges, written)
 	if err := rehearsal.checkLosses(ctx, sub, before, written); err != nil {
@@ -392,6 +395,7 @@ func (d draft) begin(
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack = cluster.RevisionRolling, "", "", false
 	o.Migrated, o.KeptRestrictions, o.SetAside = nil, nil, nil
+	o.KeptImages, o.Pruned = sub.carried.images, sub.carried.pruned
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
 	d.beginRestore(ctx, sub, stack)

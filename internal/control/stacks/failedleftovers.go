@@ -1,0 +1,64 @@
+package stacks
+
+import (
+	"maps"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/rollout"
+)
+
+// failedLeftovers is what failed revisions have left in place for the sake of the data, and a later revision leaves so.
+// That revision's outcome remembers it. Otherwise it would pass for changes by hand once the revision is live, and the
+// next deploy would undo them: it would start the old image on upgraded data.
+type failedLeftovers struct {
+	// images and pruned become [cluster.Outcome.KeptImages] and [cluster.Outcome.Pruned].
+	images map[string]string
+	pruned []string
+}
+
+// carryLeftovers finds what a submission leaves of failed revisions, and takes that out of recorded, the specs of its
+// revision. written has the specs that the services get.
+func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, written, recorded rollout.Specs) {
+	s.carried = failedLeftovers{}
+	if !snap.ManagersSupport(cluster.Level8) {
+		return
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(h.services)) {
+		known := h.services[name]
+		spec, exists := written[name]
+		if known.WasPruned && !exists && s.command().KeepsExistence() {
+			s.carried.pruned = append(s.carried.pruned, name)
+			if _, isRecorded := recorded[name]; !isRecorded {
+				recorded[name] = *known.Deployed
+			}
+		}
+
+		own, isRecorded := recorded[name]
+		if !known.KeptNewImage || !exists || !isRecorded || cluster.ImageOf(&spec) != cluster.ImageOf(known.Live) {
+			continue
+		}
+
+		// A client passes the service's image on if the file names the same image as at the last deploy.
+		if keepsOtherImage(snap, known.Live, &own) && !s.goesBack() {
+			own = byhand.WithImageOf(known.Deployed, &own)
+			recorded[name] = own
+			s.warnOfKeptImage(name)
+		}
+
+		if cluster.ImageOf(&own) != cluster.ImageOf(&spec) { // otherwise the revision has made the image its own
+			if s.carried.images == nil {
+				s.carried.images = map[string]string{}
+			}
+			s.carried.images[name] = cluster.ImageOf(&spec)
+		}
+	}
+}
+
+func (s *submission) warnOfKeptImage(service string) {
+	s.warn("%s keeps the image of a failed revision, which may have upgraded its data: "+
+		"to go back, run 'shoal stack rollback %s'", service, s.stack)
+}

@@ -1,0 +1,58 @@
+package stacks_test
+
+import (
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
+
+func TestImageOfAFailedRevisionStaysKnownAfterChangesOfVariables(t *testing.T) {
+	parts := func(file string, variable string) []shoalapi.SubmittedService {
+		namingImage := func(s *swarm.ServiceSpec) { s.Labels["com.docker.stack.image"] = file }
+		return []shoalapi.SubmittedService{
+			safePart("db", 1, mounting("data"), withImage(file), namingImage), safePart("web", 1, withVariable(variable)),
+		}
+	}
+
+	withStacks(t, func(r stackRig) {
+		r.submit(parts("v:1", "V=1")...)
+		r.submit(parts("v:2", "V=1")[0], safePart("web", 2, migrating, dependingOn("db")))
+		r.end("s_web.pre-start.1", 1)
+		r.want("s_db.1=2 s_web.1=1")
+
+		for _, variable := range []string{"V=2", "V=3"} {
+			out := r.changeVariable(parts("v:1", variable)...)
+			r.wantMention(out.Warnings, "s_db keeps the image of a failed revision")
+			r.wantChanges(out.ChangesByHand, "")
+			r.wantPending("")
+		}
+
+		// A client finds the file's image unchanged, and so passes on the image of the service.
+		unchanged := parts("v:1", "V=4")
+		withImage("v:2")(&unchanged[0].Spec)
+		unchanged[0].HasLiveImage = true
+		r.wantMention(r.submit(unchanged...).Warnings, "s_db keeps the image of a failed revision")
+		r.want("s_db.1=2 s_web.1=1")
+		r.wantPending("")
+
+		r.wantMention(r.submit(parts("v:1", "V=4")...).Warnings, "s_db returns to its earlier image")
+	})
+}
+
+func TestServiceThatAFailedRevisionHasPrunedIsNoChangeByHand(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		db := safePart("db", 1, mounting("data"))
+		r.submit(db, safePart("web", 1))
+		r.submit(safePart("pg", 2, mounting("data")), safePart("web", 2, migrating, dependingOn("pg")))
+		r.end("s_web.pre-start.1", 1)
+		r.wantPending("")
+
+		for _, variable := range []string{"V=2", "V=3"} {
+			r.wantChanges(r.changeVariable(db, safePart("web", 1, withVariable(variable))).ChangesByHand, "")
+			r.want("s_pg.1=2 s_web.1=1")
+			r.wantPending("")
+		}
+	})
+}
