@@ -41,7 +41,7 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 		}
 	}
 
-	room := maxGroupSpecs
+	room, wasRollingOut := maxGroupSpecs, stack.IsRollingOut()
 	for goesOn := true; goesOn && room > 0 && stack.IsRollingOut(); {
 		view := rollout.Look(d.snapshot(), stack, d.m.Store.Now())
 		goesOn = d.takeTurn(ctx, stack, view, &room)
@@ -56,6 +56,9 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 	}
 
 	d.settleVariables(stack)
+	if wasRollingOut && !stack.IsRollingOut() {
+		d.settleImageVariables(stack)
+	}
 	pruneStates(d.snapshot(), stack)
 	d.put(func(tx *store.Tx) { putStack(tx, stack) })
 	return next, ctx.Err() // or the end of a term would pass for a refusal

@@ -32,7 +32,12 @@ type knownRevision struct {
 
 // findHandChanges compares a stack's services with its live revision. If none has gone live, the first one counts.
 func findHandChanges(snap *store.Snapshot, name string) *handChanges {
-	h := &handChanges{loadStack(snap, name), map[string]byhand.Service{}, map[string][]byhand.Change{}}
+	return findHandChangesOf(snap, loadStack(snap, name))
+}
+
+// findHandChangesOf is [findHandChanges] for a stack whose record may be newer than snap.
+func findHandChangesOf(snap *store.Snapshot, stack *cluster.Stack) *handChanges {
+	h := &handChanges{stack, map[string]byhand.Service{}, map[string][]byhand.Change{}}
 
 	var revisions []knownRevision // from the live one on
 	for _, o := range slices.Backward(listOutcomes(snap, h.stack)) {
@@ -46,7 +51,7 @@ func findHandChanges(snap *store.Snapshot, name string) *handChanges {
 		return h
 	}
 
-	for _, s := range snap.StackServices(name) {
+	for _, s := range snap.StackServices(stack.ID) {
 		h.services[s.Spec.Name] = h.describeService(snap, s, revisions)
 	}
 	for service, spec := range revisions[0].specs {

@@ -220,6 +220,7 @@ func (s *submission) repeatsSources(r cluster.Revision) bool {
 	// What follows from the stored variables may differ. Any other field counts, also one that is added later.
 	options := func(use cluster.VariableUse) string {
 		use.Number, use.Stored, use.Unset, use.EnvFiles, use.FilesBy = 0, nil, nil, nil, nil
+		use.Images = nil
 		encoded, _ := store.Marshal(use) // it is plain data
 		return string(encoded)
 	}

@@ -198,7 +198,7 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest)
 	sub.out.RolledBackTo = p.number
 	sub.Allow, sub.ListsLosses, sub.Prune = r.Allow, r.OnlyPlans, true
 	sub.Files, sub.Attachments, sub.Commit = revision.Files, revision.Attachments, revision.Commit
-	sub.Variables, sub.PlannedOn = revision.Variables, r.PlannedOn
+	sub.Variables, sub.returnsTo, sub.PlannedOn = revision.Variables, revision.Variables, r.PlannedOn
 	if sub.PlannedOn == nil {
 		sub.PlannedOn = new(r.plan.PlannedOn)
 	}

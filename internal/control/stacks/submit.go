@@ -45,6 +45,8 @@ type submission struct {
 	// inputs lists what an admin must accept first.
 	inputs []operatorInput
 
+	// returnsTo is how the revision of a rollback or a restore has read its variables, if that is known.
+	returnsTo *cluster.VariableUse
 	// undo is set if the submission has changed stored variables.
 	undo *cluster.VariablesUndo
 
@@ -229,6 +231,13 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	}
 	if err := d.storeObjects(ctx, sub); err != nil {
 		return err
+	}
+
+	if err := d.takeBackImageVariables(ctx, sub); err != nil {
+		return err
+	}
+	if sub.isFromFiles() && sub.Variables != nil {
+		sub.vouchForImageVariables(ctx, d.snapshot())
 	}
 
 	if err := sub.bindLoopbackPorts(before); err != nil {

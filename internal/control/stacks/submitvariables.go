@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -174,26 +175,48 @@ func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster
 		return
 	}
 
-	var names []string
-	for _, id := range snap.VariablesForDeploy(s.stack).ChangedSince(*revision.Variables) {
-		names = append(names, id.String())
+	// See [draft.takeBackImageVariables], which also reports an error.
+	stored := snap.VariablesForDeploy(s.stack).VariableSet
+	imageChanges := stored.ListImageChanges(*revision.Variables)
+	if next, err := stored.WithImageVariables(imageChanges, "", time.Time{}); err == nil {
+		stored = next
 	}
-	if len(names) == 0 {
+
+	changed := stored.ChangedSince(*revision.Variables)
+	if len(changed) == 0 {
 		return
 	}
 
+	// A variable that refers to one of those follows it back.
+	var returning []cluster.VariableID
+	for _, v := range imageChanges {
+		returning = append(returning, v.VariableID)
+	}
+	returning = stored.WithReferrers(returning)
+
+	var names []string
+	for _, id := range changed {
+		if !slices.Contains(returning, id) {
+			names = append(names, id.String())
+		}
+	}
+
 	current, number := r.WithVariables, s.out.RolledBackTo
-	if current == nil {
-		s.warn("the services get the values that revision %d had for %s; the next deploy uses the stored values again",
-			number, text.ListSome(names, 10))
+	if current == nil || choosesOtherImages(current, revision) {
+		if len(names) > 0 {
+			s.warn("the services get the values that revision %d had for %s; the next deploy uses the stored values again",
+				number, text.ListSome(names, 10))
+		}
 		return
 	}
 
 	s.out.Actions = nil // findBaseVersions says which versions are restored
 	s.BasedOn, s.Variables, s.Secrets, s.Configs = number, current.Variables, current.Secrets, current.Configs
 	s.Shaping = current.Shaping
-	s.warn("the rollback does not undo what was stored for %s after revision %d: to go back, use 'shoal env set'",
-		text.ListSome(names, 10), number)
+	if len(names) > 0 {
+		s.warn("the rollback does not undo what was stored for %s after revision %d: to go back, use 'shoal env set'",
+			text.ListSome(names, 10), number)
+	}
 
 	awaited := rollout.Specs(revision.Services).Awaited()
 	for _, service := range current.Services {

@@ -251,7 +251,13 @@ func (u *stackUser) repeatIfFailed(step) error {
 
 // startStep starts a command that the oracle is to judge.
 func (u *stackUser) startStep(role cluster.Grant, args ...string) *invocation {
-	u.noteIntent(&invocation{args: args, role: role})
+	intent := &invocation{args: args, role: role}
+	if intent.isDeploy() && u.app.has(tagVariable) {
+		// A rollback takes the stored tag back, and this user means to deploy the folder's code.
+		_, _ = u.run("env", "set", "--no-deploy", "-p", stackName, fmt.Sprint("TAG=", u.folder.Code)) // the deploy tells
+	}
+
+	u.noteIntent(intent)
 	in := u.start(role, args...)
 	u.clients = append(u.clients, in)
 	return in

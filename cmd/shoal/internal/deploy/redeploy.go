@@ -86,6 +86,8 @@ func (d *Deployment) DescribeFailedEdit(ctx context.Context) string {
 	switch outcome := findOutcome(stack, d.submitted.ID); {
 	case err != nil || !outcome.State.HasEnded() && !outcome.WentBack:
 		return "The change of variables stays stored, unless the revision is rolled back."
+	case outcome.WentBack && len(outcome.Stayed) > 0:
+		return "The change of variables was undone too, unless it chooses an image that stays."
 	case outcome.WentBack:
 		return "The change of variables was undone too."
 	}
@@ -285,8 +287,9 @@ func (d *Deployment) warnOfUnused(change cluster.VariableChange, changed cluster
 	}
 }
 
-// keepCurrentVariables completes a rollback whose revision had other values than the swarm stores now. If the
-// revision's files cannot be read again, the rollback goes ahead with the revision's values, and the swarm names them.
+// keepCurrentVariables completes a rollback whose revision had other values than the swarm stores now, apart from those
+// that choose images. If the revision's files cannot be read again, the rollback goes ahead with the revision's values,
+// and the swarm names them.
 func (d *Deployment) keepCurrentVariables(ctx context.Context, request *shoalapi.Rollback) error {
 	number := cmp.Or(request.To, d.state.RollbackTarget)
 	if !d.state.HasVariables || number == 0 {
@@ -298,13 +301,19 @@ func (d *Deployment) keepCurrentVariables(ctx context.Context, request *shoalapi
 
 	stored := d.opts.Compose.Stored
 	revision, err := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, number)
-	if err != nil || revision.Variables == nil || len(stored.ChangedSince(*revision.Variables)) == 0 {
+	if err != nil || revision.Variables == nil {
 		return err
+	}
+
+	// The swarm stores the same with the rollback. If that is not possible, it says so.
+	next, err := stored.WithImageVariables(stored.ListImageChanges(*revision.Variables), "", time.Time{})
+	if err != nil || len(next.ChangedSince(*revision.Variables)) == 0 {
+		return nil
 	}
 
 	reader := New(d.cli, Options{Stack: d.opts.Stack, IsQuiet: true})
 	reader.state, reader.current, reader.redeploy = d.state, map[string]swarm.Service{}, &redeploy{number: number}
-	reread := func(ctx context.Context) error { return reader.reread(ctx, stored, stored.VariableSet) }
+	reread := func(ctx context.Context) error { return reader.reread(ctx, stored, next) }
 	err = runSteps(ctx, reader.recognizePreview, reread, reader.runSecretCommands, reader.buildImages, reader.sendCopies)
 	if err != nil {
 		reason := strings.Join(strings.Fields(err.Error()), " ")

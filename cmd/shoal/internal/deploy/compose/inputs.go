@@ -93,8 +93,7 @@ func (b *Build) UsesVariable(name string) bool {
 func (a *adapter) listInputVariables() []cluster.InputVariable {
 	byName := map[string]cluster.InputVariable{}
 	for _, ref := range a.inputs.references {
-		isAutomatic := ref.Name == envCommit || (ref.Name == envProjectName && a.Behavior.IsComposeMode)
-		if isAutomatic {
+		if a.isAutomatic(ref.Name) {
 			continue
 		}
 
@@ -109,6 +108,11 @@ func (a *adapter) listInputVariables() []cluster.InputVariable {
 	return slices.SortedFunc(maps.Values(byName), func(x, y cluster.InputVariable) int {
 		return cmp.Compare(x.Name, y.Name)
 	})
+}
+
+// isAutomatic reports whether Shoal sets a variable itself.
+func (a *adapter) isAutomatic(name string) bool {
+	return name == envCommit || (name == envProjectName && a.Behavior.IsComposeMode)
 }
 
 // listMissingVariables returns the sorted names that have neither a value nor a default.
@@ -246,7 +250,7 @@ func (s *Stack) VariableUse(isCommit bool) cluster.VariableUse {
 		}
 	}
 
-	use.Stored = a.Stored.WithSources(use.Stored)
+	use.Stored, use.Images = a.Stored.WithSources(use.Stored), s.listImageVariables(isCommit)
 	slices.Sort(use.Unset)
 	use.Unset = slices.Compact(use.Unset)
 	for _, ids := range []*[]cluster.VariableID{&use.Stored, &use.Local} {
