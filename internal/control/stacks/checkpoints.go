@@ -183,38 +183,3 @@ func (d draft) acceptCheckpoint(stage *cluster.CheckpointStage, volumes []string
 	}
 	d.editCheckpoints(stage.ID, volumes, func(c *cluster.Checkpoint) { c.IsTaken = true })
 }
-
-// warnOfLastingMigration tells a user who rolls back only the code that the data keeps a later migration.
-func (s *submission) warnOfLastingMigration(snap *store.Snapshot) {
-	stack, target := loadStack(snap, s.stack), s.out.RolledBackTo
-	last := 0
-	for _, o := range stack.Outcomes {
-		if len(o.Migrated) > 0 || o.DataMark.Revision == o.Number {
-			last = o.Number
-		}
-	}
-	if last <= target {
-		return
-	}
-
-	// A restore may have undone that migration already.
-	hasVolumes, isMigrated := false, false
-	for _, w := range listWrittenVolumes(snap, s.stack, s.specs()) {
-		for _, v := range w.records {
-			mark, isRestored := stack.RestoredMark(v)
-			hasVolumes, isMigrated = true, isMigrated || !isRestored || mark.Revision > target
-		}
-	}
-
-	warning := fmt.Sprintf("the migration of revision %d stays, so revision %d runs on the migrated data. ",
-		last, target)
-	switch {
-	case !hasVolumes:
-		s.warn("%sTo undo the migration, restore the database from its own backup", warning)
-	case !isMigrated:
-	case listCheckpoints(snap, s.stack).findOfRevision(target) != nil:
-		s.warn("%sTo take the data back too: 'shoal stack rollback --with-data --to %d %s'", warning, target, s.stack)
-	default:
-		s.warn("%sIt has no checkpoint; to go back to a backup: 'shoal stack restore --at TIME %s'", warning, s.stack)
-	}
-}

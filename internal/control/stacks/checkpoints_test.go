@@ -311,7 +311,35 @@ func TestPlainRollbackSaysThatTheMigrationStays(t *testing.T) {
 		if err != nil {
 			r.Fatal(err)
 		}
+		if len(out.Losses) != 1 || out.Losses[0].Verdict != shoalapi.LossAsks {
+			r.Errorf("got the losses %+v, want one question", out.Losses)
+		}
+		r.wantMention(out.PlanNotes, "This undoes revision 2.")
+		r.wantMention(out.PlanNotes, "without a checkpoint of s_data: a rollback takes none")
 		r.wantMention(out.Warnings, "the migration of revision 2 stays")
 		r.wantMention(out.Warnings, "shoal stack rollback --with-data --to 1 s")
 	})
+}
+
+func TestPlainRollbackAsksOnlyIfALaterVersionHasHadTheData(t *testing.T) {
+	for name, test := range map[string]struct {
+		db   int
+		want string
+	}{
+		"only the site is new": {1, "[]"},
+		"the database is new":  {2, "may not be able to read what a later version of s_db has written"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				r.submit(safePart("db", 1, mounting("data")), safePart("web", 1))
+				r.submit(safePart("db", test.db, mounting("data")), safePart("web", 2))
+
+				out, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{})
+				if err != nil {
+					r.Fatal(err)
+				}
+				r.wantMention(out.Losses, test.want)
+			})
+		})
+	}
 }

@@ -77,7 +77,6 @@ func (c *Controller) RollBackStack(
 	sub.keepCurrentVariables(snap, revision, r)
 	if !r.IsExact {
 		sub.returnsTo = revision.Variables
-		sub.warnOfLastingMigration(snap)
 	}
 	return c.submit(ctx, sub)
 }

@@ -286,6 +286,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	r.BaseIndex, r.StartedAt = before.Index(), d.m.Store.Now()
 	settled := sortOut(before, r, stack)
 	rollout.Order(r, written)
+	sub.planRollback(before, r)
 	r.Checkpoint = sub.planCheckpoint(before, r, written)
 	r.Restore, err = sub.planRestore(ctx, before, rehearsal.snapshot(), r)
 	if err != nil {

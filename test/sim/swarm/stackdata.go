@@ -239,6 +239,14 @@ func (o *stackOracle) readOutput(text string) {
 		o.agreeToGoBack(findPathOfVolume(plan[1]), at)
 	}
 
+	// That warning comes before the rollback begins, and on a terminal it is a question.
+	if strings.Contains(joinLines(text), "repeat the damage that was undone") {
+		o.editData(func(d *appData) {
+			clear(d.hasDeleted)
+			d.mayBeOlder = true
+		})
+	}
+
 	if said := saysLive.FindString(text); said != "" {
 		o.checkSchema(said)
 	}

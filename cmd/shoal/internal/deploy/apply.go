@@ -117,9 +117,7 @@ func (d *Deployment) send(ctx context.Context, submit func(context.Context) (sho
 
 	send := func(ctx context.Context) (err error) {
 		d.submitted, err = submit(ctx)
-		if to := d.submitted.RolledBackTo; to > 0 {
-			fmt.Fprintln(d.cli.Out(), "Rolling back to revision", to)
-		}
+		d.showTarget(d.submitted)
 		if !d.hasShownPlan {
 			for _, action := range d.submitted.Actions {
 				fmt.Fprintln(d.cli.Out(), action)

@@ -81,6 +81,7 @@ type Deployment struct {
 	onlyBuilds   bool
 	onlyCompares bool // see [FindDrift]
 
+	hasShownTarget   bool                  // see showTarget
 	hasShownNotes    bool                  // see showPlanNotes
 	shownHandChanges []string              // see showHandChanges
 	askedPorts       []cluster.ServicePort // see offerLoopback

@@ -42,9 +42,10 @@ func listKinds(losses []shoalapi.Loss, verdict shoalapi.LossVerdict) (kinds []st
 	return slices.Compact(kinds)
 }
 
-// confirmRollback asks about the losses of a rollback, and fixes its target to the one that the user has agreed to.
+// confirmRollback shows the plan of a rollback and asks about its losses, before anything changes. It fixes the target
+// to the one that it has shown.
 func (d *Deployment) confirmRollback(ctx context.Context, request *shoalapi.Rollback) error {
-	if d.opts.Ask == nil || d.isDryRun || !d.state.TakesSubmissions {
+	if d.isDryRun || !d.state.TakesSubmissions {
 		return nil
 	}
 
@@ -57,10 +58,20 @@ func (d *Deployment) confirmRollback(ctx context.Context, request *shoalapi.Roll
 	}
 
 	request.To = planned.RolledBackTo
+	d.showTarget(planned)
+	d.showPlanNotes(planned)
 	if len(listKinds(planned.Losses, shoalapi.LossAsks)) > 0 { // the answer may depend on them
 		d.showHandChanges(planned.ChangesByHand)
 	}
 	return d.confirmLosses(ctx, planned.Losses)
+}
+
+// showTarget prints the revision to which a rollback returns, once.
+func (d *Deployment) showTarget(planned shoalapi.Submitted) {
+	if planned.RolledBackTo > 0 && !d.hasShownTarget {
+		fmt.Fprintln(d.cli.Out(), "Rolling back to revision", planned.RolledBackTo)
+		d.hasShownTarget = true
+	}
 }
 
 // planLosses returns what a deploy with these options would take away, and whether the stack is protected. It builds

@@ -27,6 +27,10 @@ did not go live, because its steps or its update failed.
 
 The networks, secrets and configs that the revision uses must still exist. A
 value that 'secret rotate' or 'config rotate' has replaced does not come back.
+Stored variables keep their values, except for those that choose an image.
+
+Before it starts code on data that this code has never run with, the command
+warns, and on a terminal it asks.
 
 A rollback does not undo a migration. With --with-data, the volumes go back too,
 to the checkpoint that a deploy took of them, and the services get the settings
@@ -62,9 +66,13 @@ and waits. It sets the replaced data aside, and --undo puts that back.`,
 			defer closeConnections()
 
 			opts := deploy.Options{Stack: args[0], Timeout: timeoutOf(cmd.Flags()), Finish: daemon.Finish}
-			opts.ShowsProgress = wait && waitsByDefault
+			opts.ShowsProgress = wait && dockerCLI.Out().IsTerminal()
 			opts.IsTimeoutGiven = cmd.Flags().Changed("timeout")
-			opts.Allow, opts.Ask = allow, askAboutLosses(dockerCLI)
+			opts.Allow = allow
+			if !isSet(cmd.Flags(), "yes") {
+				opts.Ask = askAboutLosses(dockerCLI)
+			}
+
 			d := deploy.New(dockerCLI, opts)
 			if err := d.RollBack(ctx, to); err != nil || !wait {
 				return err

@@ -1,0 +1,146 @@
+package stacks
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// planRollback says which revisions a plain rollback undoes, and has the user asked before it starts code on data that
+// this code has never run with. It does nothing for other submissions.
+func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
+	if s.kind != kindRollback {
+		return
+	}
+
+	outcomes := listOutcomes(snap, loadStack(snap, s.stack))
+	later := slices.DeleteFunc(outcomes, func(o cluster.Outcome) bool { return o.Number <= s.out.RolledBackTo })
+	s.noteUndoneRevisions(later)
+
+	migration := s.describeLastingMigration(snap)
+	if compareRollout(snap, r) == cluster.SameProgram { // the code runs on that data already
+		if migration != "" {
+			s.warn("%s", migration)
+		}
+		return
+	}
+
+	risk := cmp.Or(s.describeRestoredData(snap, later), migration, s.describeUpgradedData(snap, r))
+	if risk == "" {
+		return
+	}
+
+	// It is never refused, not even by protection: a rollback is the way out of a failure.
+	loss := shoalapi.Loss{Kind: shoalapi.AllowData, Text: risk, Verdict: shoalapi.LossAsks}
+	if slices.Contains(s.Allow, shoalapi.AllowData) {
+		loss.Verdict = shoalapi.LossWarns
+	}
+	s.reportLoss(loss)
+}
+
+// noteUndoneRevisions names those of the revisions after the target of which something is still in force.
+func (s *submission) noteUndoneRevisions(later []cluster.Outcome) {
+	var numbers []string
+	for _, o := range later {
+		if !o.WentBack || len(o.Stayed) > 0 {
+			numbers = append(numbers, fmt.Sprint(o.Number))
+		}
+	}
+
+	switch len(numbers) {
+	case 0:
+	case 1:
+		s.note("This undoes revision %s.", numbers[0])
+	default:
+		s.note("This undoes revisions %s.", text.List(numbers))
+	}
+}
+
+// describeRestoredData returns a warning if a volume has got other data since the target has ended, or "". After
+// `--with-data`, the previous revision is the very release that has damaged the data.
+func (s *submission) describeRestoredData(snap *store.Snapshot, later []cluster.Outcome) string {
+	i := slices.IndexFunc(later, func(o cluster.Outcome) bool { return !o.WentBack })
+	if i < 0 {
+		return ""
+	}
+
+	successor, _ := store.Get[*cluster.Config](snap, later[i].ID) // the outcomes are those of existing configs
+	var names []string
+	for _, w := range listWrittenVolumes(snap, s.stack, s.specs()) {
+		isRestored := func(v *cluster.Volume) bool { return !v.Restored.At.Before(successor.CreatedAt) }
+		if slices.ContainsFunc(w.records, isRestored) {
+			names = append(names, w.name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+
+	return fmt.Sprintf("revision %d has not run since %s got earlier data back. It may fail on that data, or repeat "+
+		"the damage that was undone. To choose another revision with --to, see 'shoal stack history %s'",
+		s.out.RolledBackTo, text.ListSome(names, 3), s.stack)
+}
+
+// describeUpgradedData returns a warning if a later program has written to the volumes of a service, or "".
+func (s *submission) describeUpgradedData(snap *store.Snapshot, r *cluster.Rollout) string {
+	var names []string
+	for _, c := range r.Changes {
+		service, exists := store.Get[*cluster.Service](snap, c.ID)
+		if !exists || c.Spec == nil || service.SpecInForce() == nil {
+			continue
+		}
+
+		way := transition.Return{To: c.Spec}
+		if cluster.MayHaveUpgradedData(c.Spec, service.SpecInForce()) && !way.FindNewWrites(snap, service).AllowsReturn() {
+			names = append(names, c.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+
+	return fmt.Sprintf("revision %d may not be able to read what a later version of %s has written. "+
+		"To take the data back too, see 'shoal docs undo-a-release'", s.out.RolledBackTo, text.ListSome(names, 3))
+}
+
+// describeLastingMigration returns a warning if the data keeps a migration that is later than the target, or "".
+func (s *submission) describeLastingMigration(snap *store.Snapshot) string {
+	stack, target := loadStack(snap, s.stack), s.out.RolledBackTo
+	last := 0
+	for _, o := range stack.Outcomes {
+		if len(o.Migrated) > 0 || o.DataMark.Revision == o.Number {
+			last = o.Number
+		}
+	}
+	if last <= target {
+		return ""
+	}
+
+	// A restore may have undone that migration already.
+	hasVolumes, isMigrated := false, false
+	for _, w := range listWrittenVolumes(snap, s.stack, s.specs()) {
+		for _, v := range w.records {
+			mark, isRestored := stack.RestoredMark(v)
+			hasVolumes, isMigrated = true, isMigrated || !isRestored || mark.Revision > target
+		}
+	}
+
+	warning := fmt.Sprintf("the migration of revision %d stays, so revision %d runs on the migrated data. ",
+		last, target)
+	switch {
+	case !hasVolumes:
+		return warning + "To undo the migration, restore the database from its own backup"
+	case !isMigrated:
+		return ""
+	case listCheckpoints(snap, s.stack).findOfRevision(target) != nil:
+		return fmt.Sprintf("%sTo take the data back too: 'shoal stack rollback --with-data --to %d %s'",
+			warning, target, s.stack)
+	}
+	return warning + "It has no checkpoint; to go back to a backup: 'shoal stack restore --at TIME " + s.stack + "'"
+}
