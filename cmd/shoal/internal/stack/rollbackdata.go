@@ -24,7 +24,7 @@ func addRestoreFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringSlice("keep-volume", nil, "Keep today's data in a `volume` that has no earlier copy")
 	f.StringSlice("empty-volume", nil, "Start a `volume` that has no earlier copy empty, and set its data aside")
-	f.BoolP("yes", "y", false, "Do not ask before data is replaced")
+	f.BoolP("yes", "y", false, "Do not ask for confirmation")
 }
 
 // runRestore takes a stack back to a restore point. It waits for that, unless the user says --wait=false.

@@ -141,3 +141,42 @@ func FuzzEnvImport(f *testing.F) {
 		}
 	})
 }
+
+func TestVariablesThatChooseImages(t *testing.T) {
+	const project = `-- 1.yaml --
+x-app: &app
+  image: ${REGISTRY:-docker.io}/app:${TAG}
+services:
+  web:
+    <<: *app
+    environment: {image: $OTHER, VERSION: $TAG}
+  worker:
+    extends: web
+  db:
+    image: postgres:${PG}
+-- .env --
+PG=17
+OTHER=x
+`
+	o := Options{Files: writeProject(t, project)}
+	storeValues(t, &o, ".env", map[string]string{"TAG": "2"})
+	s, err := Load("shop", o, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const rest = " REGISTRY unset [shop_web shop_worker] TAG=2 [shop_web shop_worker]"
+	for isCommit, want := range map[bool]string{false: "PG=17 [shop_db]" + rest, true: "PG unset [shop_db]" + rest} {
+		var got []string
+		for _, v := range s.VariableUse(isCommit).Images {
+			value := "=" + v.Value
+			if v.IsUnset {
+				value = " unset"
+			}
+			got = append(got, fmt.Sprint(v.Name, value, " ", v.Services))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("from a commit: %t: got %q, want %s", isCommit, got, want)
+		}
+	}
+}
