@@ -5,8 +5,25 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
+
+// awaitLive answers what a rollout asks of the nodes, and checks that its revision goes live.
+func (r stackRig) awaitLive() {
+	r.Helper()
+	r.answerForAll()
+	for task := range store.List[*cluster.Task](r.Store.Snapshot()) {
+		plantest.Change(r.Swarm, task.ID, func(t *cluster.Task) { t.Rechecked = t.Recheck })
+	}
+	r.pass()
+
+	if all := r.inspect(r.Context()).Revisions; !all[len(all)-1].WasLive {
+		r.Fatalf("got %+v, want a live revision", all[len(all)-1])
+	}
+}
 
 func TestImageOfAFailedRevisionStaysKnownAfterChangesOfVariables(t *testing.T) {
 	parts := func(file string, variable string) []shoalapi.SubmittedService {
@@ -20,12 +37,15 @@ func TestImageOfAFailedRevisionStaysKnownAfterChangesOfVariables(t *testing.T) {
 		r.submit(parts("v:1", "V=1")...)
 		r.submit(parts("v:2", "V=1")[0], safePart("web", 2, migrating, dependingOn("db")))
 		r.end("s_web.pre-start.1", 1)
+		r.passWithoutScans()
+		r.wantHistory("1=superseded 2=failed")
 		r.want("s_db.1=2 s_web.1=1")
 
 		for _, variable := range []string{"V=2", "V=3"} {
 			out := r.changeVariable(parts("v:1", variable)...)
 			r.wantMention(out.Warnings, "s_db keeps the image of a failed revision")
 			r.wantChanges(out.ChangesByHand, "")
+			r.awaitLive()
 			r.wantPending("")
 		}
 
@@ -47,10 +67,13 @@ func TestServiceThatAFailedRevisionHasPrunedIsNoChangeByHand(t *testing.T) {
 		r.submit(db, safePart("web", 1))
 		r.submit(safePart("pg", 2, mounting("data")), safePart("web", 2, migrating, dependingOn("pg")))
 		r.end("s_web.pre-start.1", 1)
+		r.passWithoutScans()
+		r.wantHistory("1=superseded 2=failed")
 		r.wantPending("")
 
 		for _, variable := range []string{"V=2", "V=3"} {
 			r.wantChanges(r.changeVariable(db, safePart("web", 1, withVariable(variable))).ChangesByHand, "")
+			r.awaitLive()
 			r.want("s_pg.1=2 s_web.1=1")
 			r.wantPending("")
 		}
