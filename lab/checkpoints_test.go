@@ -45,7 +45,7 @@ func TestUndoBadRelease(t *testing.T) {
 	out := pl.runStackCommand("rollback", "--wait", "cafe")
 	expect("the plain rollback", out, "the migration of revision 3 stays")
 	expect("the plain rollback", out, "shoal stack rollback --with-data --to 2 cafe")
-	expect("the history", pl.runStackCommand("history", "cafe"), "Revision 2 at")
+	expect("the history", pl.runStackCommand("history", "cafe"), "data of revision 2")
 	pl.checkUnconfirmedRollbacks()
 	pl.waitPage(edgeSite, "500")
 
@@ -63,7 +63,8 @@ func TestUndoBadRelease(t *testing.T) {
 	})
 	defer stopTiming()
 
-	expect("the rollback", pl.runStackCommand("rollback", "--with-data", "--yes", "cafe"), "kept in cafe_data@1")
+	out = pl.runStackCommand("rollback", "--with-data", "--to", "2", "--yes", "cafe")
+	expect("the rollback", out, "kept in cafe_data@1")
 	pl.waitPage(edgeSite, "a release with a checkpoint")
 	stopTiming()
 	t.Logf("the stack was stopped for %s", longestGap)
@@ -180,7 +181,7 @@ func (pl previewLab) checkUnconfirmedRollbacks() {
 		"--allow data --dry-run":                "> volume cafe_data: restore",
 		"--allow data --yes --keep-volume typo": "needs no choice",
 	} {
-		out, err := pl.tryStackCommand(strings.Fields("rollback --with-data " + flags + " cafe")...)
+		out, err := pl.tryStackCommand(strings.Fields("rollback --with-data --to 2 " + flags + " cafe")...)
 		hasWronglySucceeded := err == nil && !strings.Contains(flags, "--dry-run")
 		if hasWronglySucceeded || !strings.Contains(out, want) {
 			pl.t.Errorf("%s: got %q and the error %v, want %q", flags, out, err, want)

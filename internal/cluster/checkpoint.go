@@ -108,7 +108,7 @@ type StackState struct {
 }
 
 // ReplacedData describes what a stack's latest restore has set aside, so that the restore can be undone. It needs
-// [Level7].
+// [Level7]. From [Level8] on it is only read, because [SetAsideData] has taken its place.
 type ReplacedData struct {
 	// Revision, RevisionID and State are as in a [Checkpoint].
 	Revision   int
@@ -226,6 +226,9 @@ type DataRestore struct {
 	Point   string
 	Phase   SwapPhase
 	Volumes []VolumeSwap
+	// IsDraining is set at the end of [PhaseFetching], while the services with routes finish their requests. The others
+	// still run, because those requests need them. It is a hint of [Level8].
+	IsDraining bool `json:",omitempty"`
 	// Replaces is set from [PhaseStopping] on, and becomes [Stack.Replaced] after the swap.
 	Replaces *ReplacedData `json:",omitempty"`
 }
@@ -273,4 +276,10 @@ func (s *Stack) ActiveRestore() *DataRestore {
 func (s *Stack) IsStoppedForRestore() bool {
 	r := s.ActiveRestore()
 	return r != nil && r.Phase != PhaseFetching && r.Phase != PhaseStarting
+}
+
+// IsDrainingForRestore reports whether the stack's services with routes must stop ahead of the others. s may be nil.
+func (s *Stack) IsDrainingForRestore() bool {
+	r := s.ActiveRestore()
+	return r != nil && r.IsDraining
 }

@@ -67,6 +67,37 @@ func (s *Stack) Latest() *Outcome {
 	return &s.Outcomes[len(s.Outcomes)-1]
 }
 
+// LastLive returns the outcome of the last revision that was live or about to be, or a zero one.
+func (s *Stack) LastLive() Outcome {
+	for _, o := range slices.Backward(s.Outcomes) {
+		if o.WasLive || o.WasWritten {
+			return o
+		}
+	}
+	return Outcome{}
+}
+
+// LastServed returns the outcome of the revision to which the stack's data belongs, or a zero one. A revision that was
+// superseded while it started counts only if none has been live: it may never have served.
+func (s *Stack) LastServed() Outcome {
+	for _, o := range slices.Backward(s.Outcomes) {
+		if o.WasLive || o.Restore.IsDone {
+			return o
+		}
+	}
+	return s.LastLive()
+}
+
+// FindOutcome returns the outcome of a revision, or a zero one.
+func (s *Stack) FindOutcome(number int) Outcome {
+	for _, o := range s.Outcomes {
+		if o.Number == number {
+			return o
+		}
+	}
+	return Outcome{}
+}
+
 // IsRollingOut reports whether the latest revision is on its way.
 func (s *Stack) IsRollingOut() bool { return s.Rollout != nil && !s.Latest().State.HasEnded() }
 
@@ -160,6 +191,8 @@ type Outcome struct {
 	// names its services that such a revision has removed, and that have stayed away. Both are hints of [Level8].
 	KeptImages map[string]string `json:",omitempty"`
 	Pruned     []string          `json:",omitempty"`
+	// Restore is set if it also replaces the stack's data. It is a hint of [Level8].
+	Restore RestoreOutcome `json:"Restore,omitzero"`
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
 	// hint of [Level6].
 	Migrated []string `json:",omitempty"`

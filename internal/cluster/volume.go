@@ -159,6 +159,8 @@ type FormerHome struct {
 	// such data after a day, or when there is more of it. Version 0.6.0 also sets it for tasks that have opened a
 	// connection. It is a hint of [Level7].
 	IsUnvisited bool `json:",omitempty"`
+	// SetAside describes data that was not handed over. It is a hint of [Level8].
+	SetAside SetAsideData `json:"SetAside,omitzero"`
 }
 
 // VolumeReport is everything that one node knows about a volume. It replaces the node's previous report.

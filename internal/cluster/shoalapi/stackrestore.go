@@ -9,13 +9,17 @@ import (
 // PathStackRestore takes the POST of a [StackRestore], and returns a [StackRestorePlan].
 const PathStackRestore Pattern = Prefix + "/stacks/{id}/restore"
 
-// StackRestore takes a stack's services and volumes back to a restore point: a checkpoint, or a set of backups.
+// StackRestore takes a stack's services and volumes back to an entry of its timeline: a checkpoint, data that was set
+// aside, or a set of backups.
 type StackRestore struct {
+	// Name is the [TimelineEntry.Name] of the restore point. Without any choice, the request goes back one step: before
+	// the last revision that went live, or before the revisions that have failed since.
+	Name string `json:",omitempty"`
 	// To is the number of the revision whose checkpoint is restored, and Before that of the revision whose deploy took
-	// it. Without either, the request takes the checkpoint from before the latest release and its failed attempts.
+	// it.
 	To     int `json:",omitempty"`
 	Before int `json:",omitempty"`
-	// Undo chooses the data that the stack's latest restore has set aside, and the code that ran with it.
+	// Undo chooses the data that was set aside last, and the code that ran with it.
 	Undo bool `json:",omitempty"`
 	// Backup chooses backups instead of a checkpoint. It requires the admin role.
 	Backup *BackupPoint `json:",omitempty"`
@@ -48,6 +52,8 @@ type StackRestorePlan struct {
 	// Point identifies the restore point, and PlannedOn is the number of the stack's latest revision.
 	Point     string
 	PlannedOn int
+	// Name is the point's [TimelineEntry.Name]. Versions up to 0.6 ignore a request's Name, and leave this out.
+	Name string `json:",omitempty"`
 	// Revision is the number of the revision that comes back, and At the time of the restore point.
 	Revision int
 	At       time.Time
@@ -70,7 +76,7 @@ type RestoredVolume struct {
 	// Node is the host name of the node that has or gets the data.
 	Node   string
 	Source cluster.MoveSource
-	// At is the moment that the data shows. It is zero for a volume that starts empty.
+	// At is the moment that the data shows. It is zero for a volume that starts empty, or if it is unknown.
 	At   time.Time `json:"At,omitzero"`
 	Size int64     `json:",omitempty"`
 	// KeptAs is the name under which the replaced data stays on its node. It is empty if there is no such data.
@@ -86,8 +92,7 @@ type StackCheckpoint struct {
 	At           time.Time
 	Took         time.Duration
 	Volumes      []RestoredVolume
-	// Option selects it in `stack rollback --with-data`, such as "--to 3". It is empty if nothing does, and in versions
-	// before 0.6.
+	// Option selects it in `stack rollback --with-data`, such as "--to 3". It may be empty in versions up to 0.6.
 	Option string `json:",omitempty"`
 	// IsChosen means that the command takes it without an option.
 	IsChosen bool `json:",omitempty"`
@@ -95,4 +100,37 @@ type StackCheckpoint struct {
 	PrecedesFailure bool `json:",omitempty"`
 	// EndsAt is when a checkpoint expires that no label has asked for.
 	EndsAt time.Time `json:"EndsAt,omitzero"`
+}
+
+// TimelineKind says what a [TimelineEntry] is.
+type TimelineKind string
+
+// The kinds of [TimelineEntry].
+const (
+	TimelineRevision          TimelineKind = "revision"
+	TimelineCheckpoint        TimelineKind = "checkpoint"
+	TimelineDeletedCheckpoint TimelineKind = "deleted checkpoint" // it is gone before its time
+	TimelineSetAside          TimelineKind = "set aside"          // by a restore, a failover or an automatic rollback
+	TimelineBackup            TimelineKind = "backup"             // the newest of each volume
+)
+
+// TimelineEntry is a revision of a stack, or a version of its data.
+type TimelineEntry struct {
+	Kind TimelineKind
+	// Name chooses a version of the data in a [StackRestore]. It is empty for a revision.
+	Name string `json:",omitempty"`
+	// At is when the revision was created, or the moment that the data shows. It is zero if that is unknown.
+	At time.Time `json:"At,omitzero"`
+	// Revision is the number of the revision, or of the one that ran with the data. It is 0 if that is unknown.
+	Revision int `json:",omitempty"`
+	// Summary says what the data is, such as "data of revision 4, set aside by a restore". For a revision, it is set only
+	// if that goes back to another, such as "rollback to 3".
+	Summary string `json:",omitempty"`
+	// Reason says why a checkpoint was deleted.
+	Reason  string           `json:",omitempty"`
+	Volumes []RestoredVolume `json:",omitempty"`
+	// EndsAt is when a checkpoint expires that no label has asked for.
+	EndsAt time.Time `json:"EndsAt,omitzero"`
+	// IsChosen means that a [StackRestore] without a choice takes it.
+	IsChosen bool `json:",omitempty"`
 }

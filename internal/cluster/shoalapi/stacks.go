@@ -194,6 +194,9 @@ type Stack struct {
 	RollbackTarget int `json:",omitempty"`
 	// Checkpoints lists the checkpoints that a [StackRestore] can choose, oldest first.
 	Checkpoints []StackCheckpoint `json:",omitempty"`
+	// Timeline lists the revisions and the versions of the data, oldest first. A brief answer lacks it, and so do
+	// versions up to 0.6.
+	Timeline []TimelineEntry `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.
 	Stages   []Stage `json:",omitempty"`
 	Services []StackService

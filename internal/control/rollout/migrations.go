@@ -179,3 +179,15 @@ func (v *View) RunsAllMigrations(stack string) bool {
 	}
 	return true
 }
+
+// MarkOfRevision returns the mark that the code of an earlier revision needs. For a revision without a mark, only data
+// from before its deploy counts as too old.
+func MarkOfRevision(snap *store.Snapshot, revision *cluster.Config) *cluster.DataMark {
+	number := cluster.RevisionNumber(&revision.Spec)
+	if stack, exists := store.Get[*cluster.Stack](snap, revision.Spec.Labels[cluster.LabelStack]); exists {
+		if o := stack.FindOutcome(number); o.ID == revision.ID && !o.DataMark.IsZero() {
+			return &o.DataMark
+		}
+	}
+	return &cluster.DataMark{Revision: number, At: revision.CreatedAt}
+}

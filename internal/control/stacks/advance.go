@@ -41,6 +41,8 @@ func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Tim
 		}
 	}
 
+	d.recordSetAside(stack)
+
 	room, wasRollingOut := maxGroupSpecs, stack.IsRollingOut()
 	for goesOn := true; goesOn && room > 0 && stack.IsRollingOut(); {
 		view := rollout.Look(d.snapshot(), stack, d.m.Store.Now())

@@ -16,8 +16,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -25,20 +25,20 @@ import (
 type backupRig struct {
 	stackRig
 	backups   []cluster.Backup
-	saved     []stacks.SavedState
+	saved     []restore.SavedState
 	snapshots []*store.Snapshot
 }
 
-func (r *backupRig) ListContents(context.Context, cluster.BackupAccess) ([]cluster.Backup, []stacks.SavedState, error) {
+func (r *backupRig) ListContents(context.Context, cluster.BackupAccess) ([]cluster.Backup, []restore.SavedState, error) {
 	return r.backups, r.saved, nil
 }
 
-func (r *backupRig) ReadState(_ context.Context, s stacks.SavedState) (*store.Snapshot, error) {
+func (r *backupRig) ReadState(_ context.Context, s restore.SavedState) (*store.Snapshot, error) {
 	i, err := strconv.Atoi(s.ID)
 	return r.snapshots[i], err
 }
 
-func (r *backupRig) LoadImages(context.Context, stacks.SavedState) error {
+func (r *backupRig) LoadImages(context.Context, restore.SavedState) error {
 	r.Error("images were loaded for a stack that has no built image")
 	return nil
 }
@@ -53,7 +53,7 @@ func withRepository(t *testing.T, test func(*backupRig)) {
 }
 
 func (r *backupRig) saveState() {
-	r.saved = append(r.saved, stacks.SavedState{ID: strconv.Itoa(len(r.snapshots)), At: r.Store.Now()})
+	r.saved = append(r.saved, restore.SavedState{ID: strconv.Itoa(len(r.snapshots)), At: r.Store.Now()})
 	r.snapshots = append(r.snapshots, r.Store.Snapshot())
 	r.lead() // time passes
 }

@@ -124,7 +124,7 @@ func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge
 		case exists && known.Live == nil: // the stack has no revision
 			known.Live = &live.Spec
 		case !exists && sub.kind == kindRestore:
-			known = byhand.Service{Live: sub.restore.point.lastSpecs[name]}
+			known = byhand.Service{Live: sub.restore.Point.LastSpecs[name]}
 		}
 
 		own := control.WithStoredDefaults(*withNetworkIDs(snap, &service.Spec, live))
@@ -156,7 +156,7 @@ func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge
 // it has data, or somebody has changed it.
 func (h *handChanges) listAbandoned(snap *store.Snapshot, base int) (names []string) {
 	config, err := findRollback(snap, h.stack.ID, base)
-	if err != nil || findLastServed(h.stack).Number != base {
+	if err != nil || h.stack.LastServed().Number != base {
 		return nil
 	}
 
@@ -313,7 +313,7 @@ func (m handMerge) listRecordedSpecs(
 	}
 
 	if sub.kind == kindRestore {
-		sub.restore.point.recordWithoutState(recorded, record)
+		sub.restore.Point.RecordWithoutState(recorded, record)
 	}
 	return recorded
 }

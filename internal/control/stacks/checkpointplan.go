@@ -65,7 +65,7 @@ func compareRollout(snap *store.Snapshot, r *cluster.Rollout) (greatest cluster.
 
 // findCheckpointBase returns the outcome of the revision to which a new checkpoint belongs, or a zero one.
 func findCheckpointBase(snap *store.Snapshot, stack *cluster.Stack) cluster.Outcome {
-	served := findLastServed(stack)
+	served := stack.LastServed()
 	if served.ID != "" || len(stack.Outcomes) == 0 {
 		return served
 	}

@@ -50,16 +50,6 @@ func (d draft) noteNoCheckpoint(stack *cluster.Stack, why string) {
 	}
 }
 
-// findLastLive returns the outcome of the last revision that was live or about to be, or a zero one.
-func findLastLive(stack *cluster.Stack) cluster.Outcome {
-	for _, o := range slices.Backward(stack.Outcomes) {
-		if o.WasLive || o.WasWritten {
-			return o
-		}
-	}
-	return cluster.Outcome{}
-}
-
 // advanceCheckpoint does the next thing in a rollout's checkpoint stage, and reports whether there may be more.
 func (d draft) advanceCheckpoint(stack *cluster.Stack, view *rollout.View) bool {
 	stage, snap, now := stack.Rollout.Checkpoint, d.snapshot(), d.m.Store.Now()

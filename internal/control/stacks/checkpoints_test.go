@@ -278,7 +278,7 @@ func TestRetryKeepsTheCheckpointOfTheFailedMigration(t *testing.T) {
 		r.wantCheckpoints("1=superseded 2=failed 3=live", "1 before 2, 1 before 2, 1 before 3")
 
 		first := r.volumeNamed("s_data").Checkpoints[0]
-		if plan := r.goBack(r.Context(), shoalapi.StackRestore{OnlyPlans: true}); plan.Point != first.ID {
+		if plan := r.goBack(r.Context(), shoalapi.StackRestore{To: 1, OnlyPlans: true}); plan.Point != first.ID {
 			r.Errorf("going back takes the checkpoint %s, want the first, %s", plan.Point, first.ID)
 		}
 	})

@@ -1,8 +1,6 @@
 package stacks
 
 import (
-	"slices"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -22,17 +20,6 @@ func (d draft) inheritDataMark(sub *submission, stack *cluster.Stack) {
 	case latest.DataMark.IsZero():
 		latest.DataMark = rollout.NeededMark(snap, stack.ID)
 	}
-}
-
-// markOfRevision returns the mark that the code of an earlier revision needs. For a revision without a mark, only data
-// from before its deploy counts as too old.
-func markOfRevision(snap *store.Snapshot, revision *cluster.Config) *cluster.DataMark {
-	outcomes := loadStack(snap, revision.Spec.Labels[cluster.LabelStack]).Outcomes
-	i := slices.IndexFunc(outcomes, func(o cluster.Outcome) bool { return o.ID == revision.ID })
-	if i >= 0 && !outcomes[i].DataMark.IsZero() {
-		return &outcomes[i].DataMark
-	}
-	return &cluster.DataMark{Revision: cluster.RevisionNumber(&revision.Spec), At: revision.CreatedAt}
 }
 
 // recordMigrations marks the stack's data as migrated once all migrations of its rollout have succeeded.
@@ -62,7 +49,7 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 	}
 
 	// The running specs would not do: after a failed migration, the database stays on its new volume.
-	live, exists := store.Get[*cluster.Config](snap, findLastLive(loadStack(snap, s.stack)).ID)
+	live, exists := store.Get[*cluster.Config](snap, loadStack(snap, s.stack).LastLive().ID)
 	specs := s.specs()
 	if !exists || !newestBehavior(specs).RerunsMigrations || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
 		return ""

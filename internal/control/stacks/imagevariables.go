@@ -159,7 +159,7 @@ func (d draft) settleImageVariables(stack *cluster.Stack) {
 	}
 
 	if len(returned) > 0 {
-		o.Reason += "\n" + describeReturnOfVariables(returned, findLastServed(stack).Number)
+		o.Reason += "\n" + describeReturnOfVariables(returned, stack.LastServed().Number)
 	}
 	if len(kept) > 0 {
 		o.Reason += "\nThe stored value of " + listVariableNames(kept) + " stays, because it chooses an image that stays."

@@ -169,13 +169,14 @@ func TestAnOperatorsRestoresLeaveABoundedNumberOfCopies(t *testing.T) {
 		})
 
 		_, err := r.stacks.RestoreStack(r.asOperator(), "s", shoalapi.StackRestore{OnlyPlans: true})
-		r.wantMention(err, "ask an admin to remove s_data@0")
+		r.wantMention(err, "ask an admin to remove one")
+		r.wantMention(err, "s_data@0 (data of an unknown revision, set aside)")
 
 		plan, err := r.stacks.RestoreStack(r.asAdmin(), "s", shoalapi.StackRestore{OnlyPlans: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.wantMention(plan.Notes, "failovers have left s_data@0")
+		r.wantMention(plan.Notes, "also keep 5 sets of older data")
 	})
 }
 

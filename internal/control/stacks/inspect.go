@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/usage"
@@ -74,8 +75,13 @@ func InspectStack(
 		stack.Rollout = nil
 	}
 	view := rollout.Look(snap, stack, now)
-	out.Checkpoints = describeCheckpoints(snap, stack)
 	out.Stages = view.Stages(stack.Latest())
+
+	history := restore.ReadHistory(snap, name, interpreter{})
+	out.Checkpoints = history.DescribeCheckpoints()
+	if !isBrief {
+		out.Timeline = history.Timeline()
+	}
 
 	for _, s := range snap.StackServices(name) {
 		verdict := view.Verdict(s.Spec.Name)

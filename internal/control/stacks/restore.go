@@ -1,88 +1,25 @@
 package stacks
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 )
-
-// restorePoint is what a stack ran and its volumes at a time when they belonged together.
-type restorePoint struct {
-	// id is the same whenever the same point is found. origin is the [cluster.Outcome.Origin] of the restore.
-	id, origin string
-	number     int
-	at         time.Time
-	// revision has the specs that ran. deployed has the revision's own, and state the differences.
-	revision cluster.Revision
-	deployed rollout.Specs
-	state    cluster.StackState
-	// dataMark is the last migration that the revision's code needs.
-	dataMark cluster.DataMark
-	volumes  []pointVolume
-	// lastSpecs has the last known specs of the services, whose restrictions count if the services are gone.
-	lastSpecs map[string]*swarm.ServiceSpec
-	// notes are sentences for the plan.
-	notes []string
-	// prepare, if set, creates what the revision's specs refer to, and gives them its IDs. It runs in each attempt.
-	prepare func(context.Context, draft, *submission) error
-}
-
-// pointVolume is a volume's data in a [restorePoint]: a backup, a checkpoint, data that was set aside, or no files.
-type pointVolume struct {
-	// id is that of the volume's record. If it is unknown, node has a record of that name or gets one, with users. An
-	// empty node means the volume's primary node.
-	name, id, node string
-	users          []cluster.VolumeUser
-
-	backup     cluster.BackupRef
-	checkpoint string
-	aside      cluster.ReplacedVolume
-	at         time.Time
-	size       int64
-	// holdsDump means that a backup hook writes a dump of another volume into this one.
-	holdsDump bool
-}
-
-func (v pointVolume) source() cluster.MoveSource {
-	switch {
-	case v.checkpoint != "":
-		return cluster.SourceCheckpoint
-	case v.backup.ID != "":
-		return cluster.SourceBackup
-	case v.aside.ID != "":
-		return cluster.SourceAside
-	}
-	return cluster.SourceEmpty
-}
-
-// restoreRequest is the part of a submission that restores data.
-type restoreRequest struct {
-	shoalapi.StackRestore
-	point *restorePoint
-	// plan and records are the results of the last attempt. The records have their moves, and are not written yet.
-	plan    shoalapi.StackRestorePlan
-	records []*cluster.Volume
-}
-
-// key returns the [cluster.DataRestore.Point] of the request.
-func (r *restoreRequest) key() string {
-	choices := fmt.Appendf(nil, "%q %q %q", r.point.id, addSorted(nil, r.Keep...), addSorted(nil, r.Empty...))
-	return fmt.Sprintf("%.16x", sha256.Sum256(choices))
-}
 
 // RestoreStack takes a stack's services and volumes back to a restore point; see [shoalapi.PathStackRestore].
 func (c *Controller) RestoreStack(
@@ -93,48 +30,70 @@ func (c *Controller) RestoreStack(
 	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
 		return nil, err
 	}
-	if choices := describeChoices(r); len(choices) > 1 {
-		return nil, invalidArgument("%s choose different restore points: use one of them", strings.Join(choices, " and "))
-	}
-	if r.Backup != nil {
-		return c.restoreFromBackups(ctx, stack, r)
+	if err := restore.CheckChoice(r); err != nil {
+		return nil, err
 	}
 
-	_, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	if latestNumber(snap, stack) == 0 && len(snap.StackServices(stack)) == 0 {
-		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n"+
-			"A removed stack has no checkpoints, but 'shoal stack restore' reads its backups", stack)
+	history := restore.ReadHistory(snap, stack, interpreter{})
+	r.Backup = cmp.Or(r.Backup, history.FindBackup(r.Name))
+	if r.Backup != nil {
+		return c.restoreFromBackups(ctx, m, history, r)
 	}
 
-	var p *restorePoint
-	if r.Undo {
-		p, err = findUndoPoint(snap, loadStack(snap, stack))
-	} else {
-		p, err = findCheckpointPoint(snap, loadStack(snap, stack), r)
-	}
+	p, err := history.FindPoint(r)
 	if err != nil {
 		return nil, err
 	}
 	return c.restore(ctx, stack, p, r)
 }
 
-// describeChoices names the ways in which a request chooses its restore point.
-func describeChoices(r shoalapi.StackRestore) (choices []string) {
-	for name, isUsed := range map[string]bool{
-		"--to":     r.To != 0,
-		"--before": r.Before != 0,
-		"--undo":   r.Undo,
-		"a backup": r.Backup != nil,
-	} {
-		if isUsed {
-			choices = addSorted(choices, name)
+// WithBackups returns a Controller like c that can also restore stacks from backup repositories.
+func (c *Controller) WithBackups(reader restore.BackupReader) *Controller {
+	with := *c
+	with.backups = reader
+	return &with
+}
+
+// restoreFromBackups is [Controller.RestoreStack] for a restore point in the backup repositories.
+func (c *Controller) restoreFromBackups(
+	ctx context.Context,
+	m *control.Manager,
+	history *restore.History,
+	r shoalapi.StackRestore,
+) (*shoalapi.StackRestorePlan, error) {
+	// An earlier stack of this name may have been another team's.
+	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
+		return nil, err
+	}
+	if c.backups == nil {
+		return nil, refusal("this manager cannot restore a stack from backups")
+	}
+
+	p, err := history.FindBackupPoint(ctx, c.backups, *r.Backup, m.Store.Now())
+	if err != nil {
+		return nil, err
+	}
+
+	archives, err := p.Backups.FindImageArchives(p)
+	if err != nil {
+		return nil, err
+	}
+
+	// The submission turns the images that it finds on this manager into images of the swarm again.
+	for _, state := range archives {
+		if r.OnlyPlans || m.IsFork() {
+			break
+		}
+		if err := c.backups.LoadImages(ctx, state); err != nil {
+			return nil, err
 		}
 	}
-	return choices
+	return c.restore(control.WithCalledManager(ctx, m.NodeID), p.Backups.Stack, p, r)
 }
 
 // restore submits the revision of a restore point, with a rollout that replaces the data first. The caller has checked
@@ -142,26 +101,26 @@ func describeChoices(r shoalapi.StackRestore) (choices []string) {
 func (c *Controller) restore(
 	ctx context.Context,
 	stack string,
-	p *restorePoint,
+	p *restore.Point,
 	r shoalapi.StackRestore,
 ) (*shoalapi.StackRestorePlan, error) {
 	_, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if r.Point != "" && r.Point != p.id {
+	if r.Point != "" && r.Point != p.ID {
 		return nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf(
 			"stack %s has another restore point by now, so nothing was changed: repeat the command", stack))
 	}
 
-	request := &restoreRequest{StackRestore: r, point: p}
-	plan := &request.plan
-	plan.Point, plan.PlannedOn, plan.Revision, plan.At = p.id, latestNumber(snap, stack), p.number, p.at
-	plan.Before, plan.IsUndo = r.Before, r.Undo
+	request := &restore.Request{StackRestore: r, Point: p}
+	plan := &request.Plan
+	plan.Point, plan.PlannedOn, plan.Revision, plan.At = p.ID, latestNumber(snap, stack), p.Number, p.At
+	plan.Name, plan.Before, plan.IsUndo = p.Name, r.Before, r.Undo
 
 	// A client that has lost its connection repeats the command, and only has to watch.
 	record := loadStack(snap, stack)
-	if active := record.ActiveRestore(); active != nil && active.Point == request.key() {
+	if active := record.ActiveRestore(); active != nil && active.Point == request.Key() {
 		plan.Number, plan.ID, plan.IsUnderWay = record.Latest().Number, record.Latest().ID, true
 		return plan, nil
 	}
@@ -185,39 +144,39 @@ func (c *Controller) restore(
 
 // newRestoreSubmission returns the rollback to a restore point's revision. Unlike a plain rollback it also takes back
 // rotated secrets and changed variables, because the data knows only the old passwords.
-func newRestoreSubmission(snap *store.Snapshot, stack string, r *restoreRequest) *submission {
-	p, revision := r.point, r.point.revision
+func newRestoreSubmission(snap *store.Snapshot, stack string, r *restore.Request) *submission {
+	p, revision := r.Point, r.Point.Revision
 	sub := &submission{
 		stack:        stack,
-		origin:       p.origin,
+		origin:       p.Origin,
 		kind:         kindRestore,
 		parsedBySpec: revision.ParsedBySpec,
 		restore:      r,
-		dataMark:     &p.dataMark,
+		dataMark:     &p.DataMark,
 	}
-	sub.out.RolledBackTo = p.number
+	sub.out.RolledBackTo = p.Number
 	sub.Allow, sub.ListsLosses, sub.Prune = r.Allow, r.OnlyPlans, true
 	sub.Files, sub.Attachments, sub.Commit = revision.Files, revision.Attachments, revision.Commit
 	sub.Variables, sub.returnsTo, sub.PlannedOn = revision.Variables, revision.Variables, r.PlannedOn
 	if sub.PlannedOn == nil {
-		sub.PlannedOn = new(r.plan.PlannedOn)
+		sub.PlannedOn = new(r.Plan.PlannedOn)
 	}
 
 	awaited := rollout.Specs(revision.Services).Awaited()
 	for _, name := range slices.Sorted(maps.Keys(revision.Services)) {
 		spec := cluster.CloneSpec(new(revision.Services[name]))
-		if p.prepare == nil {
+		if p.Backups == nil {
 			for _, ref := range fileReferences(spec) {
 				*ref.id = sub.chooseVersion(snap, ref, true)
 			}
 		}
-		if awaited[name] || slices.Contains(p.state.Finished, name) { // the data has seen its work
+		if awaited[name] || slices.Contains(p.State.Finished, name) { // the data has seen its work
 			sub.keepFromRunning(snap, spec)
 		}
 		sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
 	}
 
-	if p.prepare == nil {
+	if p.Backups == nil {
 		sub.keepCurrentVariables(snap, revision, shoalapi.Rollback{}) // it names those that have changed
 	}
 	return sub
@@ -249,14 +208,41 @@ func (d draft) prepareRestore(ctx context.Context, sub *submission) error {
 	err := d.m.Update(roles.WithoutPerson(ctx), func(tx *store.Tx) error {
 		return tx.RequireLevel(cluster.Level6, "restoring a stack")
 	})
-	if err != nil || sub.restore.point.prepare == nil {
+	if err != nil || sub.restore.Point.Backups == nil {
 		return err
 	}
 
 	for i, s := range sub.Services {
 		sub.Services[i].Spec = *cluster.CloneSpec(&s.Spec)
 	}
-	return sub.restore.point.prepare(ctx, d, sub)
+	return savedObjects{sub.restore.Point.Backups}.restore(ctx, d, sub)
+}
+
+// planRestore checks the volumes of a restore, and completes its plan. It returns nil for other submissions, and for a
+// restore without volumes. rehearsed has the restored specs, and changes is the rollout that writes them.
+func (s *submission) planRestore(
+	ctx context.Context,
+	snap, rehearsed *store.Snapshot,
+	changes *cluster.Rollout,
+) (*cluster.DataRestore, error) {
+	if s.kind != kindRestore {
+		return nil, nil
+	}
+
+	written := map[string][]*cluster.Volume{}
+	for _, w := range listWrittenVolumes(snap, s.stack, s.specs()) {
+		written[w.name] = w.records
+	}
+
+	return s.restore.PlanVolumes(ctx, restore.Rehearsal{
+		Stack:   s.stack,
+		Specs:   s.specs(),
+		Written: written,
+		Before:  snap,
+		After:   rehearsed,
+		Changes: changes,
+		Notes:   slices.Concat(s.restoreNotes, describePause(snap, s.stack, s.specs())),
+	})
 }
 
 // beginRestore has the nodes fetch the data of a restore. It does nothing for other submissions.
@@ -266,6 +252,9 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 	}
 
 	stack.Rollout.Healthy = nil // they all restart, and are judged by that
+	if d.snapshot().ManagersSupport(cluster.Level8) {
+		stack.Latest().Restore.Before = sub.restore.Point.Before
+	}
 	d.pauseUpdates(stack)
 	d.beginMoves(sub)
 	d.put(func(tx *store.Tx) {
@@ -286,11 +275,54 @@ func (d draft) beginMoves(sub *submission) {
 		return
 	}
 
-	for _, planned := range sub.restore.records {
+	for _, planned := range sub.restore.Records {
 		if _, exists := store.Get[*cluster.Volume](d.snapshot(), planned.ID); exists {
 			d.editVolume(planned.ID, func(v *cluster.Volume) { v.Moving, v.Stuck = planned.Moving, planned.Stuck })
 		} else {
 			d.put(func(tx *store.Tx) { tx.Write(store.Create(planned)) })
 		}
 	}
+}
+
+// adaptLosses returns what a restore takes away, given the losses of its specs alone. before is the cluster state
+// without the restore, and after has its secrets.
+func (s *submission) adaptLosses(found []losses.Loss, before, after *store.Snapshot) []losses.Loss {
+	if s.kind != kindRestore {
+		return found
+	}
+
+	// The usual warning about a changed secret is the wrong way round here: the data needs the old value.
+	found = slices.DeleteFunc(found, func(l losses.Loss) bool { return l.Kind == shoalapi.AllowSecrets })
+	for _, name := range s.listRevertedSecrets(before, after) {
+		found = append(found, losses.Loss{
+			Kind: shoalapi.AllowSecrets,
+			Text: "secret " + name + " has changed since then. The data knows only its old value, so the services " +
+				"get that back. If it was leaked, change it again",
+			Advice: "choose a later restore point",
+		})
+	}
+
+	// For other stacks, the client's question about the plan is enough.
+	if loadStack(before, s.stack).IsProtected {
+		found = append(found, losses.Loss{
+			Kind:   shoalapi.AllowData,
+			Text:   "the stack loses what was written since the restore point",
+			Advice: "to take back only the code, use a plain 'shoal stack rollback'",
+		})
+	}
+	return found
+}
+
+// listRevertedSecrets names the secrets whose values in the submission are not the current ones.
+func (s *submission) listRevertedSecrets(before, after *store.Snapshot) (names []string) {
+	for _, service := range s.Services {
+		for _, ref := range fileReferences(&service.Spec) {
+			restored, isSecret := store.Get[*cluster.SecretData](after, *ref.id)
+			current, exists := store.Get[*cluster.SecretData](before, ref.latest(before).ID)
+			if isSecret && exists && !bytes.Equal(restored.Data, current.Data) {
+				names = addSorted(names, ref.name)
+			}
+		}
+	}
+	return names
 }

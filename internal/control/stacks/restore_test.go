@@ -119,7 +119,7 @@ func TestRestoreIsRefusedBeforeAnythingStops(t *testing.T) {
 		"--keep-volume s_log":       {},
 		"cannot both":               {request: request{Keep: keep, Empty: keep}},
 		`"s_data" needs no choice`:  {request: request{Keep: []string{"s_data"}}},
-		"--to takes 1":              {request: request{To: 2}},
+		": data of revision 1":      {request: request{To: 2}},
 		"has another restore point": {request: request{Point: "old"}},
 		"has made revision 2":       {request: request{PlannedOn: new(1)}},
 		"anna":                      {request: request{Keep: keep}, grant: "viewer"},

@@ -47,7 +47,7 @@ func TestPlanSaysThatARestoreIsRepeated(t *testing.T) {
 		r.goBack(r.Context(), shoalapi.StackRestore{})
 		r.answerForAll()
 		r.answerForAll()
-		r.wantNote(shoalapi.StackRestore{}, note, true)
+		r.wantNote(shoalapi.StackRestore{To: 1}, note, true)
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -19,12 +20,12 @@ import (
 // advanceRestore does the next thing in a rollout that has yet to start its services on the restored data, and reports
 // whether there may be more. The service planner stops the tasks, and the volume planner swaps the volumes.
 func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
-	snap, restore := d.snapshot(), stack.Rollout.Restore
+	snap, r := d.snapshot(), stack.Rollout.Restore
 	if t := findSuccessor(snap, stack); t != nil {
 		d.stop(stack, view, t)
 		return true
 	}
-	if restore.HasSwapped() {
+	if r.HasSwapped() {
 		return d.finishRestore(ctx, stack, view, room)
 	}
 
@@ -34,17 +35,20 @@ func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *r
 		return true
 	}
 
-	next := restore.Phase
+	next, isDraining := r.Phase, false
 	isFetched, err := judgeFetches(snap, stack)
+	isReady := r.Phase == cluster.PhaseFetching && isFetched && stack.Rollout.Preparation == nil
 	switch {
-	case restore.Phase == cluster.PhaseFetching && isFetched && stack.Rollout.Preparation == nil:
+	case isReady && snap.ManagersSupport(cluster.Level8) && mayHaveRequests(snap, stack.ID):
+		isDraining = true
+	case isReady:
 		next = cluster.PhaseStopping
-	case restore.Phase == cluster.PhaseStopping && !hasRunningTask(snap, stack.ID):
+	case r.Phase == cluster.PhaseStopping && !hasRunningTask(snap, stack.ID):
 		next = cluster.PhaseSwapping
 	}
 
 	// The fetch may have taken hours, in which a port was taken or a policy changed.
-	hasMoved := next != restore.Phase
+	hasMoved := next != r.Phase || isDraining != r.IsDraining
 	if err == nil && hasMoved {
 		err = d.rehearseChanges(ctx, stack) // also tries the placement, while there are tasks to stop
 	}
@@ -54,15 +58,27 @@ func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *r
 		return true
 	}
 
-	if hasMoved && next == cluster.PhaseStopping {
-		restore.Replaces = describeReplacedData(snap, stack, d.m.Store.Now())
+	if isReady && !r.IsDraining { // the first tasks are about to stop
+		r.Replaces = describeReplacedData(snap, stack, d.m.Store.Now())
 		for _, s := range snap.StackServices(stack.ID) {
 			d.editService(s.ID, snap.NoteStop)
 		}
 	}
 
-	restore.Phase = next
+	r.Phase, r.IsDraining = next, isDraining
 	return hasMoved
+}
+
+// mayHaveRequests reports whether the edge may still send a request to a task of the stack, or wait for its answer.
+func mayHaveRequests(snap *store.Snapshot, stack string) bool {
+	for _, s := range snap.StackServices(stack) {
+		for t := range snap.TasksByService(s.ID) {
+			if s.WantsEdge() && snap.MayBeRunning(t) && (t.WantsToRun() || t.Draining()) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // judgeFetches reports whether all nodes have the data for the swap, or returns why there will be no swap.
@@ -73,7 +89,7 @@ func judgeFetches(snap *store.Snapshot, stack *cluster.Stack) (isFetched bool, _
 		var err error
 		switch {
 		case exists && v.Moving != nil && v.Moving.ID == swap.Move:
-			err = checkUnshared(snap, stack.ID, v)
+			err = restore.CheckUnshared(snap, stack.ID, v)
 		case exists && v.LastMove != nil && v.LastMove.ID == swap.Move:
 			err = errors.New(v.LastMove.Err)
 		default:
@@ -115,14 +131,14 @@ func (d draft) rehearseChanges(ctx context.Context, stack *cluster.Stack) error 
 		case refused != nil:
 			return errors.New(refused.Reason)
 		default:
-			return checkRestart(rehearsal.snapshot(), stack.ID, d.m.Store.Now())
+			return restore.CheckRestart(rehearsal.snapshot(), stack.ID, d.m.Store.Now())
 		}
 	}
 }
 
 // finishRestore gives the stopped services their specs, and starts them once every node has its data in place.
 func (d draft) finishRestore(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
-	stack.Replaced = stack.Rollout.Restore.Replaces
+	stack.Replaced = cmp.Or(stack.Rollout.Restore.Replaces, stack.Replaced)
 
 	hasMoved, trouble := d.makeMoves(ctx, stack, view, view.Moves(), room)
 	if hasMoved {
@@ -154,6 +170,10 @@ func (d draft) finishRestore(ctx context.Context, stack *cluster.Stack, view *ro
 	}
 	d.put(func(tx *store.Tx) { control.ReinstateGeneratedSecrets(tx, stack.ID) })
 
+	if restored := &stack.Latest().Restore; restored.Before != 0 {
+		restored.IsDone = true
+	}
+
 	// Failures from before the restore must not count against it.
 	stack.Rollout.Restore.Phase, stack.Rollout.StartedAt = cluster.PhaseStarting, d.m.Store.Now()
 	return true
@@ -176,8 +196,8 @@ func forgetEarlierStarts(s *cluster.Service) {
 
 // judgeInstallation reports whether no volume waits for its node any more. The error names a volume that will never
 // have its restored data.
-func judgeInstallation(snap *store.Snapshot, restore *cluster.DataRestore) (isOver bool, err error) {
-	for _, swap := range restore.Volumes {
+func judgeInstallation(snap *store.Snapshot, r *cluster.DataRestore) (isOver bool, err error) {
+	for _, swap := range r.Volumes {
 		switch v, exists := store.Get[*cluster.Volume](snap, swap.ID); {
 		case !exists:
 			err = fmt.Errorf("volume %s was given up after the swap", swap.Name)

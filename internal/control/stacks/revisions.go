@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/stackmask"
@@ -310,7 +311,8 @@ func (d draft) createRevision(ctx context.Context, sub *submission, r cluster.Re
 // dropOldRevisions removes the oldest revisions beyond the limit, but none of the last that were live. Those that a
 // restore point needs stay in addition to the limit.
 func (d draft) dropOldRevisions(stack *cluster.Stack) {
-	outcomes, checkpoints := stack.Outcomes, listCheckpoints(d.snapshot(), stack.ID)
+	outcomes := stack.Outcomes
+	isNeeded, _ := restore.ListNeeds(d.snapshot(), stack)
 	live := slices.DeleteFunc(slices.Clone(outcomes), func(o cluster.Outcome) bool { return !o.WasLive })
 	live = live[max(0, len(live)-keptLive):]
 
@@ -322,8 +324,7 @@ func (d draft) dropOldRevisions(stack *cluster.Stack) {
 		}
 
 		excess--
-		hasDataAside := stack.Replaced != nil && stack.Replaced.RevisionID == o.ID
-		if !hasDataAside && checkpoints.findOfRevision(o.Number) == nil {
+		if !isNeeded[o.ID] {
 			_ = d.RemoveConfig(context.Background(), o.ID) // in memory; one that a service has mounted stays
 		}
 	}

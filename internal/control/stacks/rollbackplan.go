@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -138,7 +139,7 @@ func (s *submission) describeLastingMigration(snap *store.Snapshot) string {
 		return warning + "To undo the migration, restore the database from its own backup"
 	case !isMigrated:
 		return ""
-	case listCheckpoints(snap, s.stack).findOfRevision(target) != nil:
+	case restore.HasCheckpointOf(snap, s.stack, target):
 		return fmt.Sprintf("%sTo take the data back too: 'shoal stack rollback --with-data --to %d %s'",
 			warning, target, s.stack)
 	}

@@ -69,11 +69,11 @@ func markDue(due map[string]time.Time, snap *store.Snapshot, e store.Event) {
 		}
 	}
 
-	// A restore point that is gone may have been the last to need a state.
+	// A new restore point needs its state, and one that is gone may have been the last to need a state.
 	if old, isVolume := e.Old.(*cluster.Volume); isVolume {
 		v, _ := e.New.(*cluster.Volume)
-		hasLess := v == nil || len(v.Checkpoints) < len(old.Checkpoints) || len(v.Former) < len(old.Former)
-		if _, stack := old.Subject(); hasLess && stack != "" {
+		hasOthers := v == nil || len(v.Checkpoints) < len(old.Checkpoints) || len(v.Former) != len(old.Former)
+		if _, stack := old.Subject(); hasOthers && stack != "" {
 			due[stack] = time.Time{}
 		}
 	}

@@ -52,7 +52,7 @@ func (c *Controller) RollBackStack(
 	}
 
 	sub.out.RolledBackTo = cluster.RevisionNumber(&config.Spec)
-	sub.dataMark = markOfRevision(snap, config)
+	sub.dataMark = rollout.MarkOfRevision(snap, config)
 	sub.origin = fmt.Sprint("rollback to ", sub.out.RolledBackTo)
 	sub.PlannedOn, sub.Prune = new(latestNumber(snap, stack)), true
 	sub.Allow, sub.ListsLosses = r.Allow, r.ListsLosses

@@ -25,10 +25,9 @@
 // # Checkpoints and restores
 //
 // Before a changed program, a rollout has the nodes copy the volumes (checkpointplan.go), and records what ran
-// with that data (states.go). A restore is a rollback that also replaces the volumes' data (restore.go): from a
-// checkpoint (checkpointchoice.go), from backups, or from what an earlier restore has set aside (restoreundo.go). It is
-// checked as a whole (restoreplan.go, restoreoutlook.go), and then fetches, stops, swaps and starts (restorephases.go).
-// See ADRs 106 and 117.
+// with that data (states.go). A restore is a rollback that also replaces the volumes' data (restore.go): package
+// restore chooses its point and checks its plan, and the rollout fetches, stops, swaps and starts (restorephases.go).
+// See ADRs 106, 117 and 137.
 //
 // # Previews and Git deployments
 //
@@ -55,13 +54,14 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/control/restore"
 )
 
 // Controller serves the requests about stacks, and runs the leader's jobs for them. It is safe for concurrent use, and
 // has no state of its own: any number of them may share a [control.Control].
 type Controller struct {
 	control *control.Control
-	backups BackupReader              // may be nil
+	backups restore.BackupReader      // may be nil
 	observe func() reconcile.Observed // may be nil
 }
 

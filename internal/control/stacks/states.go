@@ -1,43 +1,36 @@
 package stacks
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/byhand"
 	"shoal.dev/shoal/internal/control/depends"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // maxStatesSize bounds the bytes of the states in a stack's record, which every move of a rollout writes.
 const maxStatesSize = 256 << 10
 
-// findLastServed returns the outcome of the revision to which a stack's data belongs, or a zero one. A revision that
-// was superseded while it started counts only if none has been live: it may never have served.
-func findLastServed(stack *cluster.Stack) cluster.Outcome {
-	for _, o := range slices.Backward(stack.Outcomes) {
-		if o.WasLive {
-			return o
-		}
-	}
-	return findLastLive(stack)
-}
-
 // recordState adds what the stack runs now to its states, and returns the ID. That is "" if the swarm cannot store it.
 func recordState(snap *store.Snapshot, stack *cluster.Stack) (id string) {
-	config, exists := store.Get[*cluster.Config](snap, findLastServed(stack).ID)
+	return recordStateOf(snap, stack, stack.LastServed().ID)
+}
+
+// recordStateOf is like [recordState], for the differences from any revision.
+func recordStateOf(snap *store.Snapshot, stack *cluster.Stack, revisionID string) (id string) {
+	config, exists := store.Get[*cluster.Config](snap, revisionID)
 	if !exists || !snap.HasLevel(cluster.Level7) {
 		return ""
 	}
@@ -58,6 +51,7 @@ func recordState(snap *store.Snapshot, stack *cluster.Stack) (id string) {
 // describeState returns how a stack's services differ from the specs of a revision.
 func describeState(snap *store.Snapshot, stack string, deployed rollout.Specs) (state cluster.StackState) {
 	exists := map[string]bool{}
+	state.Services = rollout.Specs{}
 	for _, s := range snap.StackServices(stack) {
 		if s.SpecInForce() == nil { // it has never had a task
 			continue
@@ -66,7 +60,7 @@ func describeState(snap *store.Snapshot, stack string, deployed rollout.Specs) (
 		name := s.Spec.Name
 		exists[name] = true
 		if spec, differs := findSpecThatRan(snap, s, deployed); differs {
-			state.Services = withSpec(state.Services, spec)
+			state.Services[name] = spec
 		}
 		if hasFinishedItsWork(snap, s) {
 			state.Finished = addSorted(state.Finished, name)
@@ -79,17 +73,13 @@ func describeState(snap *store.Snapshot, stack string, deployed rollout.Specs) (
 		}
 	}
 
+	if len(state.Services) == 0 { // as it is after a round trip through the store
+		state.Services = nil
+	}
+
 	encoded, _ := store.Marshal(state) // its specs are stored already
 	state.ID = fmt.Sprintf("%.12x", sha256.Sum256(encoded))
 	return state
-}
-
-func withSpec(specs rollout.Specs, spec swarm.ServiceSpec) rollout.Specs {
-	if specs == nil {
-		specs = rollout.Specs{}
-	}
-	specs[spec.Name] = spec
-	return specs
 }
 
 // findSpecThatRan returns the spec with which a restore point brings a service back, and whether the revision has
@@ -113,26 +103,65 @@ func hasFinishedItsWork(snap *store.Snapshot, s *cluster.Service) bool {
 	return !cluster.Scheduled(&s.Spec) && !isStoppedServer(snap, s) && depends.HasCompleted(snap, s)
 }
 
+// recordSetAside completes the records of data that has just been set aside from a stack's volumes, with what its
+// services still run. The volume planner, which swaps the data, knows no specs.
+func (d draft) recordSetAside(stack *cluster.Stack) {
+	for v := range store.List[*cluster.Volume](d.snapshot()) {
+		for i, f := range v.Former {
+			if !f.SetAside.AwaitsState || stack.FindOutcome(f.SetAside.Revision).ID != f.SetAside.RevisionID {
+				continue
+			}
+
+			state := recordStateOf(d.snapshot(), stack, f.SetAside.RevisionID)
+			d.editVolume(v.ID, func(v *cluster.Volume) {
+				v.Former[i].SetAside.State, v.Former[i].SetAside.AwaitsState = state, false
+			})
+		}
+	}
+}
+
+// describeReplacedData returns what the stack's restore is about to set aside, for managers of version 0.6.0. It adds
+// what runs now to the stack's states. It returns nil once the swarm has no way back to that version.
+func describeReplacedData(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *cluster.ReplacedData {
+	live := stack.LastServed()
+	if live.ID == "" || !snap.HasLevel(cluster.Level7) || snap.HasLevel(cluster.Level8) {
+		return nil
+	}
+
+	replaced := &cluster.ReplacedData{Revision: live.Number, RevisionID: live.ID, At: now}
+	for _, swap := range stack.Rollout.Restore.Volumes {
+		v, _ := store.Get[*cluster.Volume](snap, swap.ID) // judgeFetches has found it
+		if homes.IsLost(snap, v) {
+			continue
+		}
+
+		replaced.Volumes = append(replaced.Volumes, cluster.ReplacedVolume{
+			ID:       v.ID,
+			Node:     v.Home,
+			Epoch:    v.Epoch,
+			DataMark: cmp.Or(snap.DataMarkOf(v), cluster.DataMark{At: now}),
+		})
+	}
+
+	replaced.State = recordState(snap, stack)
+	return replaced
+}
+
 // pruneStates drops what no restore point of the stack needs any more, so that its images and secrets can go.
 func pruneStates(snap *store.Snapshot, stack *cluster.Stack) {
-	if stack.Replaced != nil && len(listSetAside(snap, stack.Replaced)) == 0 {
+	if stack.Replaced != nil && !isStillSetAside(snap, stack.Replaced) {
 		stack.Replaced = nil
 	}
 	if len(stack.States) == 0 {
 		return
 	}
 
-	isNeeded := map[string]bool{}
-	for v := range store.List[*cluster.Volume](snap) {
-		for _, c := range v.Checkpoints {
-			isNeeded[c.State] = isNeeded[c.State] || c.Stack == stack.ID
-		}
-	}
+	_, isNeeded := restore.ListNeeds(snap, stack)
 	if stack.Replaced != nil {
 		isNeeded[stack.Replaced.State] = true
 	}
-	if restore := stack.ActiveRestore(); restore != nil && restore.Replaces != nil {
-		isNeeded[restore.Replaces.State] = true
+	if active := stack.ActiveRestore(); active != nil && active.Replaces != nil {
+		isNeeded[active.Replaces.State] = true
 	}
 
 	stack.States = slices.DeleteFunc(stack.States, func(state cluster.StackState) bool { return !isNeeded[state.ID] })
@@ -141,96 +170,27 @@ func pruneStates(snap *store.Snapshot, stack *cluster.Stack) {
 	}
 }
 
-// listSetAside returns the replaced volumes whose nodes still have the data.
-func listSetAside(snap *store.Snapshot, replaced *cluster.ReplacedData) []cluster.ReplacedVolume {
-	return slices.DeleteFunc(slices.Clone(replaced.Volumes), func(r cluster.ReplacedVolume) bool {
+// isStillSetAside reports whether a node still has the data of one of the replaced volumes.
+func isStillSetAside(snap *store.Snapshot, replaced *cluster.ReplacedData) bool {
+	return slices.ContainsFunc(replaced.Volumes, func(r cluster.ReplacedVolume) bool {
 		v, exists := store.Get[*cluster.Volume](snap, r.ID)
-		return !exists || !slices.ContainsFunc(v.Former, func(f cluster.FormerHome) bool {
+		return exists && slices.ContainsFunc(v.Former, func(f cluster.FormerHome) bool {
 			return f.Node == r.Node && f.Epoch == r.Epoch && homes.KeepsOldData(v, f)
 		})
 	})
 }
 
-// newLocalPoint returns a restore point without volumes, for data on the nodes that ran with a revision and a state.
-func newLocalPoint(snap *store.Snapshot, stack *cluster.Stack, revisionID, stateID string) (*restorePoint, error) {
-	config, exists := store.Get[*cluster.Config](snap, revisionID)
-	if !exists {
-		return nil, refusal("the revision of that data has been removed from stack %s", stack.ID)
-	}
+// interpreter implements [restore.Interpreter].
+type interpreter struct{}
 
-	revision, err := cluster.ParseRevision(&config.Spec)
-	if err != nil {
-		return nil, invalidArgument("%s", err)
-	}
-
-	p := &restorePoint{
-		number:   cluster.RevisionNumber(&config.Spec),
-		revision: revision,
-		dataMark: *markOfRevision(snap, config),
-	}
-	if state := stack.FindState(stateID); state != nil {
-		p.adoptState(*state)
-	} else {
-		p.notes = append(p.notes, "This restore point has no record of changes by hand or rotated secrets, "+
-			"so the services get the revision's own settings.")
-	}
-	return p, nil
+func (interpreter) ListOutcomes(snap *store.Snapshot, stack string) []cluster.Outcome {
+	return listOutcomes(snap, loadStack(snap, stack))
 }
 
-// adoptState gives the point's revision the specs that ran, and names the differences in the plan.
-func (p *restorePoint) adoptState(state cluster.StackState) {
-	p.state, p.deployed = state, p.revision.Services
-	p.revision.Services = maps.Clone(p.deployed)
-	maps.Copy(p.revision.Services, state.Services)
-
-	var differences []string
-	for _, name := range slices.Sorted(maps.Keys(state.Services)) {
-		known := byhand.Service{Live: new(state.Services[name])}
-		if own, isPart := p.deployed[name]; isPart {
-			known.Deployed = &own
-		}
-		if what := describeChanges(byhand.Find(known)); what != "" { // a rotation is none
-			differences = append(differences, name+" ("+what+")")
-		}
-	}
-	for _, name := range state.Removed {
-		delete(p.revision.Services, name)
-		differences = append(differences, name+" (removed)")
-	}
-
-	if len(differences) > 0 {
-		p.notes = append(p.notes, fmt.Sprintf("The data ran with these changes to revision %d, which come back too: %s.",
-			p.number, text.ListSome(differences, 10)))
-	}
+func (interpreter) DescribeState(snap *store.Snapshot, stack string, deployed rollout.Specs) cluster.StackState {
+	return describeState(snap, stack, deployed)
 }
 
-// describeChanges returns the Compose keys of a service's changes, such as "environment, image".
-func describeChanges(changes []byhand.Change) string {
-	var keys []string
-	for _, c := range changes {
-		switch c.Kind {
-		case shoalapi.HandAdded:
-			return "added"
-		case shoalapi.HandRemoved:
-			return "removed"
-		}
-		keys = addSorted(keys, c.Setting)
-	}
-	return strings.Join(keys, ", ")
-}
-
-// recordWithoutState takes the changes of the point's state out of the specs that the restore's revision records. So
-// they stay changes by hand, and no later command undoes them without a word.
-func (p *restorePoint) recordWithoutState(recorded rollout.Specs, record func(swarm.ServiceSpec)) {
-	for name, ran := range p.state.Services {
-		own, isPart := p.deployed[name]
-		if written, isWritten := recorded[name]; isPart && isWritten {
-			record(byhand.Merge(&ran, &own, &written))
-		} else {
-			delete(recorded, name)
-		}
-	}
-	for _, name := range p.state.Removed {
-		record(p.deployed[name])
-	}
+func (interpreter) IsChangedByHand(snap *store.Snapshot, stack, service string) bool {
+	return len(findHandChanges(snap, stack).changes[service]) > 0
 }

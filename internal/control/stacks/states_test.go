@@ -138,8 +138,9 @@ func TestGoingBackDoesNotSkipAReleaseWithoutACheckpoint(t *testing.T) {
 		r.endMigration(0)
 
 		_, err := r.stacks.RestoreStack(r.Context(), "s", shoalapi.StackRestore{})
-		r.wantMention(err, "revision 3 of stack s has no checkpoint from before it")
-		r.wantMention(err, "shoal stack rollback --with-data --to 1 s")
+		r.wantMention(err, "stack s has no checkpoint from before revision 3")
+		r.wantMention(err, "no room")
+		r.wantMention(err, r.findEntry("data of revision 1").Name)
 		r.restoreFully(shoalapi.StackRestore{To: 1})
 		r.want("s_db.1=1 s_web.1=1")
 	})
@@ -305,7 +306,7 @@ func TestAServiceThatWasStoppedAtTheCheckpointRunsAfterARestore(t *testing.T) {
 func TestUndoPutsTheReplacedDataAndCodeBack(t *testing.T) {
 	afterBadRelease(t, func(r stackRig) {
 		_, err := r.stacks.RestoreStack(r.Context(), "s", shoalapi.StackRestore{Undo: true})
-		r.wantMention(err, "has no restore to undo")
+		r.wantMention(err, "nothing to undo")
 
 		r.restoreFully(shoalapi.StackRestore{})
 		r.restoreFully(shoalapi.StackRestore{Undo: true})

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
@@ -30,7 +31,7 @@ type submission struct {
 	// Except in a deploy, the specs are the swarm's own: they have their references' IDs.
 	kind submissionKind
 	// restore is set for [kindRestore].
-	restore *restoreRequest
+	restore *restore.Request
 	// restoreNotes go into the plan of a restore.
 	restoreNotes []string
 	// leftovers names the stack's services that it neither updates nor removes.
@@ -389,7 +390,7 @@ func (d draft) begin(
 	})
 
 	// Older managers cannot store the mark, so a new checkpoint would hide the one from before the failure.
-	last := findOutcome(stack, lastNumber)
+	last := stack.FindOutcome(lastNumber)
 	if d.markFailedDeploy(stack.Rollout, last) && !d.snapshot().ManagersSupport(cluster.Level7) && len(last.Stayed) > 0 {
 		r.Checkpoint = nil
 	}

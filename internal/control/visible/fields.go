@@ -118,7 +118,9 @@ var publicFields = map[string]string{
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
 	"shoalapi.Stack": "Unmigrated Reminders Sleep TakesSubmissions SupportsSafeDeploys IsProtected " +
-		"Revisions RollbackTarget Stages Services ChangesByHand Maintenance",
+		"Revisions RollbackTarget Stages Services ChangesByHand Maintenance Timeline",
+	"shoalapi.TimelineEntry":    "Kind Name At Revision Summary Volumes EndsAt IsChosen",
+	"shoalapi.RestoredVolume":   "Name Node Source At Size",
 	"shoalapi.StackMaintenance": "IsOn Since By HasOwnPage RetryAfter",
 	"shoalapi.StackSleep":       "State Services After Since Cause Reason",
 	"shoalapi.HandChange":       "Service Kind Setting Replicas Image IsKept Who At",

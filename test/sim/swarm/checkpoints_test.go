@@ -169,7 +169,7 @@ func (r *cafeRun) undoBadRelease(step, victim string) {
 
 	r.repeatUntilLive(shoalapi.PathStackRevisions, r.submission(2))
 	r.isMigrated = true
-	failures := r.repeatUntilLive(shoalapi.PathStackRestore, shoalapi.StackRestore{})
+	failures := r.repeatUntilLive(shoalapi.PathStackRestore, shoalapi.StackRestore{To: 1})
 	if victim == "leader" && failures > 0 {
 		r.t.Errorf("the restore has failed %d times, want it to outlast its leader", failures)
 	}

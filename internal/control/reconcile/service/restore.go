@@ -10,9 +10,10 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile"
 )
 
-// isStoppedForRestore reports whether the service's stack is replacing its data.
+// isStoppedForRestore reports whether the service must not run, because its stack is replacing its data.
 func isStoppedForRestore(snap *store.Snapshot, svc *cluster.Service) bool {
-	return snap.StackOf(svc).IsStoppedForRestore()
+	stack := snap.StackOf(svc)
+	return stack.IsStoppedForRestore() || (stack.IsDrainingForRestore() && svc.WantsEdge())
 }
 
 // stoppedServices returns the services that the event of a stack stops or starts.
@@ -20,7 +21,8 @@ func stoppedServices(snap *store.Snapshot, e store.Event) (keys []reconcile.Key)
 	old, _ := e.Old.(*cluster.Stack)
 	stack, _ := e.New.(*cluster.Stack)
 	hasSameCheck := slices.Equal(listStoppedForWriteCheck(old), listStoppedForWriteCheck(stack))
-	if hasSameCheck && old.IsStoppedForRestore() == stack.IsStoppedForRestore() {
+	hasSameDrain := old.IsDrainingForRestore() == stack.IsDrainingForRestore()
+	if hasSameCheck && hasSameDrain && old.IsStoppedForRestore() == stack.IsStoppedForRestore() {
 		return nil
 	}
 

@@ -269,6 +269,7 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 			Lost:       !homes.IsUpFor(b.snap, v.Home, v.ID) || m.Source == cluster.SourceCopy && !m.Requested,
 
 			IsUnvisited: b.replacesUnconnectedWrites(m, v),
+			SetAside:    b.describeSetAside(m, v),
 		})
 		if i := slices.Index(v.CopyOn, m.To); i >= 0 {
 			v.CopyOn[i] = v.Home // it has most of the data already

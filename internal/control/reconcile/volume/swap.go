@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -45,6 +46,40 @@ func (b *planBuilder) replacesUnconnectedWrites(m *move, v *cluster.Volume) bool
 		}
 	}
 	return true
+}
+
+// describeSetAside returns the record of the data that a move is about to replace. It is zero for a planned move.
+func (b *planBuilder) describeSetAside(m *move, v *cluster.Volume) (data cluster.SetAsideData) {
+	switch {
+	case m.Source == cluster.SourceHome, !b.snap.ManagersSupport(cluster.Level8):
+		return data
+	case m.Stack != "":
+		data.Cause = cluster.SetAsideByRestore
+	case m.Source == cluster.SourceCheckpoint:
+		data.Cause = cluster.SetAsideByRollback
+	case m.Source == cluster.SourceCopy:
+		data.Cause = cluster.SetAsideByFailover
+	default:
+		data.Cause = cluster.SetAsideByVolumeRestore
+	}
+	data.DataMark = b.snap.DataMarkOf(v)
+
+	_, owner := v.Subject()
+	stack := b.stack(cmp.Or(m.Stack, owner))
+	if stack == nil {
+		return data
+	}
+
+	ran, latest := stack.LastServed(), stack.Latest()
+	data.Before = latest.Number + 1
+	switch data.Cause {
+	case cluster.SetAsideByRestore:
+		data.Before = latest.Number
+	case cluster.SetAsideByRollback: // the last live revision may not be able to read what the failed one wrote
+		ran = *latest
+	}
+	data.Revision, data.RevisionID, data.AwaitsState = ran.Number, ran.ID, ran.ID != ""
+	return data
 }
 
 // waitsForStack reports whether a move must let tasks run, because its restore is still fetching other things.

@@ -15,13 +15,16 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
-// restoreObjects brings back the networks, secrets, configs, credentials and variables that a submission's specs need,
-// and a removed stack's Git deployment. It is a [restorePoint]'s prepare.
-func (s *backupSearch) restoreObjects(ctx context.Context, d draft, sub *submission) error {
+// savedObjects brings back what a stack's specs refer to, from the saved cluster states that a search has read.
+type savedObjects struct{ *restore.BackupSearch }
+
+// restore brings back the networks, secrets, configs, credentials and variables that a submission's specs need,
+// and a removed stack's Git deployment. It gives the specs their IDs, and runs in each attempt.
+func (s savedObjects) restore(ctx context.Context, d draft, sub *submission) error {
 	for i := range sub.Services {
 		service := &sub.Services[i]
 		for _, attachment := range service.Spec.TaskTemplate.Networks {
@@ -39,7 +42,7 @@ func (s *backupSearch) restoreObjects(ctx context.Context, d draft, sub *submiss
 		}
 
 		// A service that still exists keeps its credentials, which may be newer.
-		if last, snap := s.findLastService(service.Spec.Name); last != nil && snap != s.live {
+		if last, snap := s.FindLastService(service.Spec.Name); last != nil && snap != s.Live {
 			service.Login, _ = snap.EncodedLogins(last.ID, cluster.ImageOf(&service.Spec))
 		}
 	}
@@ -51,13 +54,13 @@ func (s *backupSearch) restoreObjects(ctx context.Context, d draft, sub *submiss
 }
 
 // restoreNetwork creates a network again if it is missing. The service's write refuses one that no state has.
-func (s *backupSearch) restoreNetwork(ctx context.Context, d draft, sub *submission, name string) error {
+func (s savedObjects) restoreNetwork(ctx context.Context, d draft, sub *submission, name string) error {
 	if _, exists := d.snapshot().NetworkByName(name); exists {
 		return nil
 	}
 
-	for _, state := range s.states {
-		if n, ok := state.snap.NetworkByName(name); ok {
+	for _, state := range s.States {
+		if n, ok := state.Snap.NetworkByName(name); ok {
 			return d.storeNetwork(ctx, sub, newNetworkRequest(n))
 		}
 	}
@@ -118,16 +121,16 @@ func readFile(snap *store.Snapshot, id string) (f savedFile) {
 }
 
 // findFile returns the version that the services had at the restore point: the revision's own, or a rotation's since.
-func (s *backupSearch) findFile(ref fileReference) (found savedFile) {
-	for _, state := range s.states {
-		own, latest := readFile(state.snap, *ref.id), ref.latest(state.snap)
+func (s savedObjects) findFile(ref fileReference) (found savedFile) {
+	for _, state := range s.States {
+		own, latest := readFile(state.Snap, *ref.id), ref.latest(state.Snap)
 		if found.id == "" {
 			found = own
 		}
 
-		wasRotated := own.id != "" && latest.HasRotatedOut(state.snap, control.FindVersion(state.snap, own.id))
-		rotated := readFile(state.snap, latest.ID)
-		if wasRotated && rotated.createdAt.Before(s.newest.At) && rotated.createdAt.After(found.createdAt) {
+		wasRotated := own.id != "" && latest.HasRotatedOut(state.Snap, control.FindVersion(state.Snap, own.id))
+		rotated := readFile(state.Snap, latest.ID)
+		if wasRotated && rotated.createdAt.Before(s.Newest.At) && rotated.createdAt.After(found.createdAt) {
 			found = rotated
 		}
 	}
@@ -135,7 +138,7 @@ func (s *backupSearch) findFile(ref fileReference) (found savedFile) {
 }
 
 // restoreFile returns the ID of a version with the value that a secret or config had, and creates it if there is none.
-func (s *backupSearch) restoreFile(ctx context.Context, d draft, sub *submission, ref fileReference) (string, error) {
+func (s savedObjects) restoreFile(ctx context.Context, d draft, sub *submission, ref fileReference) (string, error) {
 	snap, saved := d.snapshot(), s.findFile(ref)
 	current := ref.latest(snap)
 
@@ -200,70 +203,30 @@ func createEarlierVersion(tx *store.Tx, ref fileReference, saved savedFile) {
 	}
 }
 
-// findVariables returns the stored variables that a revision has read and that have changed since, with their values of
-// that time. lost names those whose value no state has. use may be nil.
-func (s *backupSearch) findVariables(use *cluster.VariableUse) (changed []cluster.Variable, lost []string) {
-	for _, id := range cmp.Or(use, &cluster.VariableUse{}).Stored {
-		var saved cluster.Variable
-		for _, state := range s.states {
-			v, ok := state.snap.Variables(s.stack, false).Find(id)
-			if ok && v.ChangedIn <= use.Number && v.ChangedIn >= saved.ChangedIn {
-				saved = v
-			}
-		}
-
-		switch current, exists := s.live.Variables(s.stack, false).Find(id); {
-		case saved.Name == "":
-			lost = append(lost, id.String())
-		case !exists || current.Value != saved.Value:
-			changed = append(changed, saved)
-		}
-	}
-	return changed, lost
-}
-
 // wasAccepted reports whether a saved state has a value as an admin's. Whoever restores a value has not looked at it.
-func (s *backupSearch) wasAccepted(v cluster.Variable) bool {
-	return slices.ContainsFunc(s.states, func(state knownState) bool {
-		record := state.snap.Variables(s.stack, false)
+func (s savedObjects) wasAccepted(v cluster.Variable) bool {
+	return slices.ContainsFunc(s.States, func(state restore.KnownState) bool {
+		record := state.Snap.Variables(s.Stack, false)
 		saved, _ := record.Find(v.VariableID)
-		_, isUnaccepted := listUnaccepted(state.snap, record).Find(v.VariableID)
-		isKnown := record.KnowsAuthors || !control.HasOperators(state.snap, s.stack)
+		_, isUnaccepted := listUnaccepted(state.Snap, record).Find(v.VariableID)
+		isKnown := record.KnowsAuthors || !control.HasOperators(state.Snap, s.Stack)
 		return saved.ChangedIn == v.ChangedIn && isKnown && !isUnaccepted
 	})
 }
 
-// describeVariables returns the plan's notes on the stored variables.
-func (s *backupSearch) describeVariables(use *cluster.VariableUse) (notes []string) {
-	changed, lost := s.findVariables(use)
-
-	var names []string
-	for _, v := range changed {
-		names = append(names, v.VariableID.String())
-	}
-	if len(names) > 0 {
-		notes = append(notes, "These stored variables get their earlier values: "+text.ListSome(names, 10)+".")
-	}
-	if len(lost) > 0 {
-		notes = append(notes, "The services get their earlier values of "+text.ListSome(lost, 10)+
-			", but the next deploy uses what is stored today.")
-	}
-	return notes
-}
-
 // restoreVariables stores the values that the revision has read, and the generated secrets that are missing. If the
 // restore fails before its swap, [draft.settleVariables] takes the values back.
-func (s *backupSearch) restoreVariables(ctx context.Context, d draft, sub *submission) error {
-	old := d.snapshot().Variables(s.stack, false)
+func (s savedObjects) restoreVariables(ctx context.Context, d draft, sub *submission) error {
+	old := d.snapshot().Variables(s.Stack, false)
 	record := withAuthors(d.snapshot(), old)
 
 	record.Secrets = map[string][]byte{}
-	for _, state := range slices.Backward(s.states) {
-		maps.Copy(record.Secrets, state.snap.Variables(s.stack, false).Secrets)
+	for _, state := range slices.Backward(s.States) {
+		maps.Copy(record.Secrets, state.Snap.Variables(s.Stack, false).Secrets)
 	}
 	maps.Copy(record.Secrets, old.Secrets)
 
-	changed, _ := s.findVariables(sub.Variables)
+	changed, _ := s.FindVariables(sub.Variables)
 	if len(changed) == 0 && len(record.Secrets) == len(old.Secrets) {
 		return nil
 	}
@@ -292,4 +255,40 @@ func (s *backupSearch) restoreVariables(ctx context.Context, d draft, sub *submi
 		}
 	}
 	return d.writeVariables(ctx, record)
+}
+
+// restoreFollow brings back a removed stack's Git deployment, paused. It keeps its owner, so it stays stopped if that
+// person has lost the role meanwhile.
+func (s savedObjects) restoreFollow(ctx context.Context, d draft, sub *submission) error {
+	old, saved := s.FindRemovedFollow()
+	if _, follows := store.Get[*cluster.Follow](d.snapshot(), s.Stack); follows || old == nil {
+		return nil
+	}
+
+	for _, name := range old.Spec.Secrets() {
+		// Only the stack's own secrets went with it. A user has removed any other on purpose.
+		_, exists := d.snapshot().SecretByName(name)
+		if exists || !saved.MayFollowWith(name, s.Stack, false) {
+			continue
+		}
+
+		secret, _ := saved.SecretByName(name)
+		spec := secret.Spec
+		spec.Data = readFile(saved, secret.ID).data
+		sub.act("Creating secret %s", name)
+		if _, err := d.CreateSecret(ctx, spec); err != nil {
+			return failedTo("restore secret", name, err)
+		}
+	}
+
+	d.put(func(tx *store.Tx) {
+		tx.Write(store.Create(&cluster.Follow{
+			ID:       s.Stack,
+			Spec:     old.Spec,
+			Owner:    old.Owner,
+			IsPaused: true,
+			Status:   cluster.FollowStatus{HostKey: old.Status.HostKey},
+		}))
+	})
+	return nil
 }

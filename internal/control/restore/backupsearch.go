@@ -1,4 +1,4 @@
-package stacks
+package restore
 
 import (
 	"cmp"
@@ -37,31 +37,33 @@ type SavedState struct {
 	Images []string
 }
 
-// knownState is a cluster state that has been read. The present one has a zero SavedState.
-type knownState struct {
+// KnownState is a cluster state that has been read. The present one has a zero SavedState.
+type KnownState struct {
 	SavedState
-	snap *store.Snapshot
+	Snap *store.Snapshot
 }
 
-// backupSearch finds what a stack consisted of when its volumes were backed up.
+// BackupSearch finds what a stack consisted of when its volumes were backed up.
 //
 // The cluster state is saved some seconds after each change, and retention deletes most of those backups. So no single
 // state need show the moment of a volume's backup. The search reads the states on both sides of that moment, and
 // combines their histories with the present one.
-type backupSearch struct {
-	reader BackupReader
-	stack  string
+type BackupSearch struct {
+	Stack string
+	// Live is the present cluster state. States has that first, and then the saved ones that were read, the newest first.
+	Live   *store.Snapshot
+	States []KnownState
+	// Newest is the stack's last backup of a volume. If it has none, only At is set.
+	Newest cluster.Backup
+
+	reader      BackupReader
+	interpreter Interpreter
 	// end is the time before which backups count, or zero.
 	end time.Time
 
-	live    *store.Snapshot
 	backups map[string][]cluster.Backup // by repository
 	saved   []SavedState                // the oldest first
-	states  []knownState                // the present one, and then the newest first
 	readIDs map[string]bool
-
-	// newest is the stack's last backup of a volume. If it has none, only At is set.
-	newest cluster.Backup
 }
 
 // savedRevision is a revision, and a cluster state that has it.
@@ -78,21 +80,21 @@ type savedVolume struct {
 }
 
 // newBackupSearch lists the named repository, or else all that take backups.
-func newBackupSearch(
+func (h *History) newBackupSearch(
 	ctx context.Context,
 	reader BackupReader,
-	live *store.Snapshot,
-	stack string,
 	point shoalapi.BackupPoint,
-) (*backupSearch, error) {
-	s := &backupSearch{
-		reader:  reader,
-		stack:   stack,
-		end:     point.At,
-		live:    live,
-		backups: map[string][]cluster.Backup{},
-		states:  []knownState{{snap: live}},
-		readIDs: map[string]bool{},
+) (*BackupSearch, error) {
+	live, stack := h.snap, h.stack.ID
+	s := &BackupSearch{
+		reader:      reader,
+		interpreter: h.interpreter,
+		Stack:       stack,
+		end:         point.At,
+		Live:        live,
+		backups:     map[string][]cluster.Backup{},
+		States:      []KnownState{{Snap: live}},
+		readIDs:     map[string]bool{},
 	}
 
 	for p := range store.List[*cluster.BackupPlace](live) {
@@ -121,7 +123,7 @@ func newBackupSearch(
 }
 
 // findRevision reads cluster states until it has the revision that belongs to the stack's last backups.
-func (s *backupSearch) findRevision(ctx context.Context, now time.Time) (*savedRevision, error) {
+func (s *BackupSearch) findRevision(ctx context.Context, now time.Time) (*savedRevision, error) {
 	latest := cluster.Backup{At: cmp.Or(s.end, now)}
 	guess := cmp.Or(s.guessNewestBackup(), latest)
 
@@ -132,11 +134,11 @@ func (s *backupSearch) findRevision(ctx context.Context, now time.Time) (*savedR
 			return nil, err
 		}
 
-		s.newest = latest
+		s.Newest = latest
 		if volumes := s.listVolumes(); len(volumes) > 0 {
-			s.newest = volumes[0].Backup
+			s.Newest = volumes[0].Backup
 		}
-		if err := s.readAround(ctx, s.countSavedUntil(s.newest.At)); err != nil {
+		if err := s.readAround(ctx, s.countSavedUntil(s.Newest.At)); err != nil {
 			return nil, err
 		}
 
@@ -147,15 +149,15 @@ func (s *backupSearch) findRevision(ctx context.Context, now time.Time) (*savedR
 
 	return nil, refusal("found no backup of stack %s from before %s.\n"+
 		"Check the name, and choose a time at which the stack was running with --at.\n"+
-		"'shoal backup ls REPOSITORY' lists the backups of volumes", s.stack, latest.At.UTC().Format(time.RFC3339))
+		"'shoal backup ls REPOSITORY' lists the backups of volumes", s.Stack, latest.At.UTC().Format(time.RFC3339))
 }
 
 // guessNewestBackup returns the last backup whose service is named like one of the stack, or a zero one.
-func (s *backupSearch) guessNewestBackup() (newest cluster.Backup) {
+func (s *BackupSearch) guessNewestBackup() (newest cluster.Backup) {
 	for _, backups := range s.backups {
 		for _, b := range backups {
 			counts := !b.Incomplete && (s.end.IsZero() || b.At.Before(s.end))
-			if counts && strings.HasPrefix(b.Slot, s.stack+"_") && b.At.After(newest.At) {
+			if counts && strings.HasPrefix(b.Slot, s.Stack+"_") && b.At.After(newest.At) {
 				newest = b
 			}
 		}
@@ -163,7 +165,7 @@ func (s *backupSearch) guessNewestBackup() (newest cluster.Backup) {
 	return newest
 }
 
-func (s *backupSearch) countSavedUntil(at time.Time) int {
+func (s *BackupSearch) countSavedUntil(at time.Time) int {
 	count, _ := slices.BinarySearchFunc(s.saved, at, func(saved SavedState, at time.Time) int {
 		return saved.At.Compare(at)
 	})
@@ -171,7 +173,7 @@ func (s *backupSearch) countSavedUntil(at time.Time) int {
 }
 
 // readAround reads the saved states before and at an index, and keeps those that have the stack.
-func (s *backupSearch) readAround(ctx context.Context, index int) error {
+func (s *BackupSearch) readAround(ctx context.Context, index int) error {
 	for _, saved := range s.saved[max(0, index-1):min(len(s.saved), index+1)] {
 		if s.readIDs[saved.ID] {
 			continue
@@ -184,33 +186,33 @@ func (s *backupSearch) readAround(ctx context.Context, index int) error {
 
 		s.readIDs[saved.ID] = true
 		if s.hasRevisionUntilEnd(snap) {
-			s.states = append(s.states, knownState{saved, snap})
+			s.States = append(s.States, KnownState{saved, snap})
 		}
 	}
 
-	slices.SortStableFunc(s.states[1:], func(a, b knownState) int { return b.At.Compare(a.At) })
+	slices.SortStableFunc(s.States[1:], func(a, b KnownState) int { return b.At.Compare(a.At) })
 	return nil
 }
 
 // readStateBeforeRemoval adds the last state in which a removed stack had its services, and so its last restrictions.
-func (s *backupSearch) readStateBeforeRemoval(ctx context.Context) error {
-	if len(s.live.StackServices(s.stack)) > 0 {
+func (s *BackupSearch) readStateBeforeRemoval(ctx context.Context) error {
+	if len(s.Live.StackServices(s.Stack)) > 0 {
 		return nil
 	}
 
-	var last []knownState
-	for later := s.saved[s.countSavedUntil(s.newest.At):]; len(later) > 0; {
+	var last []KnownState
+	for later := s.saved[s.countSavedUntil(s.Newest.At):]; len(later) > 0; {
 		middle := len(later) / 2
 		snap, err := s.reader.ReadState(ctx, later[middle])
 		if err != nil {
 			return err
 		}
 
-		if len(snap.StackServices(s.stack)) == 0 {
+		if len(snap.StackServices(s.Stack)) == 0 {
 			later = later[:middle]
 			continue
 		}
-		last, later = []knownState{{later[middle], snap}}, later[middle+1:]
+		last, later = []KnownState{{later[middle], snap}}, later[middle+1:]
 	}
 
 	if len(last) == 0 {
@@ -227,40 +229,40 @@ func (s *backupSearch) readStateBeforeRemoval(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		last = append(last, knownState{saved, snap})
+		last = append(last, KnownState{saved, snap})
 	}
 
-	s.states = slices.Insert(s.states, 1, last...)
+	s.States = slices.Insert(s.States, 1, last...)
 	return nil
 }
 
 // mayBeInRemoval reports whether a state lacks a service of the stack's live revision, shortly before the last state
 // that has any.
-func (s *backupSearch) mayBeInRemoval(state knownState, lastSeen time.Time) bool {
+func (s *BackupSearch) mayBeInRemoval(state KnownState, lastSeen time.Time) bool {
 	const longestRemoval = 5 * time.Minute
 
-	live, exists := store.Get[*cluster.Config](state.snap, findLastLive(loadStack(state.snap, s.stack)).ID)
-	if !exists || state.snap == s.live || lastSeen.Sub(state.At) > longestRemoval {
+	live, exists := store.Get[*cluster.Config](state.Snap, findStack(state.Snap, s.Stack).LastLive().ID)
+	if !exists || state.Snap == s.Live || lastSeen.Sub(state.At) > longestRemoval {
 		return false
 	}
-	return len(state.snap.StackServices(s.stack)) < len(readRevision(live).Services)
+	return len(state.Snap.StackServices(s.Stack)) < len(readSpecs(live))
 }
 
-func (s *backupSearch) hasRevisionUntilEnd(snap *store.Snapshot) bool {
-	revisions := snap.Revisions(s.stack)
+func (s *BackupSearch) hasRevisionUntilEnd(snap *store.Snapshot) bool {
+	revisions := snap.Revisions(s.Stack)
 	return len(revisions) > 0 && (s.end.IsZero() || revisions[0].CreatedAt.Before(s.end))
 }
 
 // listVolumes returns the stack's volumes that have a backup, with the newest backup first. Of a volume that was
 // removed and created again, only the record with the newer backup counts.
-func (s *backupSearch) listVolumes() (volumes []savedVolume) {
+func (s *BackupSearch) listVolumes() (volumes []savedVolume) {
 	var all []savedVolume
-	for _, state := range s.states {
-		for v := range store.List[*cluster.Volume](state.snap) {
-			if !slices.Contains(v.Owners, cluster.StackOwner(s.stack)) {
+	for _, state := range s.States {
+		for v := range store.List[*cluster.Volume](state.Snap) {
+			if !slices.Contains(v.Owners, cluster.StackOwner(s.Stack)) {
 				continue
 			}
-			if chosen := disaster.ChooseBackup(state.snap, v, s.backups, s.end); chosen.Backup.ID != "" {
+			if chosen := disaster.ChooseBackup(state.Snap, v, s.backups, s.end); chosen.Backup.ID != "" {
 				all = append(all, savedVolume{v, chosen})
 			}
 		}
@@ -296,31 +298,31 @@ func sharesUser(a, b *cluster.Volume) bool {
 
 // chooseRevision returns the last revision from before the newest backup whose migrations that backup has. If there is
 // none, as for a backup from before the first migration, it returns the last that has run at all, or nil.
-func (s *backupSearch) chooseRevision() *savedRevision {
-	data := s.newest.DataMark()
+func (s *BackupSearch) chooseRevision() *savedRevision {
+	data := s.Newest.DataMark()
 
 	var all []*savedRevision
-	for _, state := range s.states {
-		stack := loadStack(state.snap, s.stack)
-		for _, o := range listOutcomes(state.snap, stack) {
-			config, _ := store.Get[*cluster.Config](state.snap, o.ID)
+	for _, state := range s.States {
+		stack := findStack(state.Snap, s.Stack)
+		for _, o := range s.interpreter.ListOutcomes(state.Snap, s.Stack) {
+			config, _ := store.Get[*cluster.Config](state.Snap, o.ID)
 			hasMigratedData := !o.State.HasEnded() && o.Number == data.Revision && o.DataMark.At.Equal(data.At)
 			hasRun := o.WasLive || o.WasWritten || hasMigratedData
-			if !hasRun || config.CreatedAt.After(s.newest.At) {
+			if !hasRun || config.CreatedAt.After(s.Newest.At) {
 				continue
 			}
 
-			mark := *markOfRevision(state.snap, config)
+			mark := *rollout.MarkOfRevision(state.Snap, config)
 			if o.ID == stack.OutcomeInForce().ID { // without a recorded mark, its tasks date the migration
-				mark = cmp.Or(rollout.NeededMark(state.snap, s.stack), mark)
+				mark = cmp.Or(rollout.NeededMark(state.Snap, s.Stack), mark)
 			}
-			all = append(all, &savedRevision{config, state.snap, mark})
+			all = append(all, &savedRevision{config, state.Snap, mark})
 		}
 	}
 
 	slices.SortStableFunc(all, func(a, b *savedRevision) int { return b.config.CreatedAt.Compare(a.config.CreatedAt) })
 	for _, r := range all {
-		if !data.Lacks(r.mark) || !rollout.Specs(readRevision(r.config).Services).HasMigrations() {
+		if !data.Lacks(r.mark) || !readSpecs(r.config).HasMigrations() {
 			return r
 		}
 	}
@@ -328,9 +330,9 @@ func (s *backupSearch) chooseRevision() *savedRevision {
 }
 
 // findSaved returns a record from the newest state that has it.
-func findSaved[T cluster.Object](s *backupSearch, id string) (record T, ok bool) {
-	for _, state := range s.states {
-		if record, ok := store.Get[T](state.snap, id); ok {
+func findSaved[T cluster.Object](s *BackupSearch, id string) (record T, ok bool) {
+	for _, state := range s.States {
+		if record, ok := store.Get[T](state.Snap, id); ok {
 			return record, true
 		}
 	}

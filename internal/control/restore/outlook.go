@@ -1,4 +1,4 @@
-package stacks
+package restore
 
 import (
 	"fmt"
@@ -15,9 +15,9 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// checkRestart returns an error if a task that a restore would stop could not start again. snap has the restored specs,
+// CheckRestart returns an error if a task that a restore would stop could not start again. snap has the restored specs,
 // and still the tasks of today.
-func checkRestart(snap *store.Snapshot, stack string, now time.Time) error {
+func CheckRestart(snap *store.Snapshot, stack string, now time.Time) error {
 	task, obstacle := placement.FindStranded(snap, snap.StackServices(stack), now)
 	if task == nil {
 		return nil

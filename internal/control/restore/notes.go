@@ -1,4 +1,4 @@
-package stacks
+package restore
 
 import (
 	"fmt"
@@ -16,12 +16,12 @@ const recentRemoval = 7 * 24 * time.Hour
 
 // describeRecreatedVolumes returns the plan's notes on volumes that had more data before they were removed. After
 // `compose down -v` and a deploy, the newest backups are those of the new, empty volumes.
-func (s *backupSearch) describeRecreatedVolumes(p *restorePoint) (notes []string) {
+func (s *BackupSearch) describeRecreatedVolumes(p *Point) (notes []string) {
 	var last time.Time
 	for _, v := range s.listVolumes() {
 		earlier := s.findBackupOfPredecessor(v.Backup)
 		isSuspect := earlier.Size > v.Backup.Size && v.Backup.At.Sub(earlier.At) < recentRemoval
-		if !isSuspect || len(listMounters(p.revision, v.record)) == 0 {
+		if !isSuspect || len(listMounters(p.Revision, v.record)) == 0 {
 			continue
 		}
 
@@ -40,7 +40,7 @@ func (s *backupSearch) describeRecreatedVolumes(p *restorePoint) (notes []string
 }
 
 // findBackupOfPredecessor returns the last backup of an earlier volume with the same name and user, or a zero one.
-func (s *backupSearch) findBackupOfPredecessor(chosen cluster.Backup) (last cluster.Backup) {
+func (s *BackupSearch) findBackupOfPredecessor(chosen cluster.Backup) (last cluster.Backup) {
 	for _, backups := range s.backups {
 		for _, b := range backups {
 			isPredecessor := b.Volume == chosen.Volume && b.Slot == chosen.Slot && b.VolumeID != chosen.VolumeID

@@ -1,4 +1,4 @@
-package stacks
+package restore
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -15,68 +16,24 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/disaster"
-	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// WithBackups returns a Controller like c that can also restore stacks from backup repositories.
-func (c *Controller) WithBackups(reader BackupReader) *Controller {
-	with := *c
-	with.backups = reader
-	return &with
-}
-
-// restoreFromBackups is [Controller.RestoreStack] for a restore point in the backup repositories.
-func (c *Controller) restoreFromBackups(
+// FindBackupPoint returns the stack's last restore point in the backup repositories, up to the chosen time.
+func (h *History) FindBackupPoint(
 	ctx context.Context,
-	stack string,
-	r shoalapi.StackRestore,
-) (*shoalapi.StackRestorePlan, error) {
-	// An earlier stack of this name may have been another team's.
-	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
-		return nil, err
-	}
-
-	m, live, err := c.readSnapshot(ctx)
-	switch {
-	case err != nil:
-		return nil, err
-	case c.backups == nil:
-		return nil, refusal("this manager cannot restore a stack from backups")
-	}
-
-	search, err := newBackupSearch(ctx, c.backups, live, stack, *r.Backup)
+	reader BackupReader,
+	choice shoalapi.BackupPoint,
+	now time.Time,
+) (*Point, error) {
+	s, err := h.newBackupSearch(ctx, reader, choice)
 	if err != nil {
 		return nil, err
 	}
 
-	p, err := search.findPoint(ctx, m)
-	if err != nil {
-		return nil, err
-	}
-
-	archives, err := search.findImageArchives(p)
-	if err != nil {
-		return nil, err
-	}
-
-	// The submission turns the images that it finds on this manager into images of the swarm again.
-	for _, state := range archives {
-		if r.OnlyPlans || m.IsFork() {
-			break
-		}
-		if err := c.backups.LoadImages(ctx, state); err != nil {
-			return nil, err
-		}
-	}
-	return c.restore(control.WithCalledManager(ctx, m.NodeID), stack, p, r)
-}
-
-// findPoint returns the stack's last restore point.
-func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager) (*restorePoint, error) {
-	found, err := s.findRevision(ctx, m.Store.Now())
+	found, err := s.findRevision(ctx, now)
 	if err != nil {
 		return nil, err
 	}
@@ -89,14 +46,19 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager) (*rest
 		return nil, err
 	}
 
-	p := &restorePoint{
-		number:   cluster.RevisionNumber(&found.config.Spec),
-		revision: revision,
-		at:       s.newest.At,
-		dataMark: found.mark,
-		prepare:  s.restoreObjects,
+	p := &Point{
+		Number:   cluster.RevisionNumber(&found.config.Spec),
+		Revision: revision,
+		At:       s.Newest.At,
+		DataMark: found.mark,
+		Backups:  s,
 	}
-	p.origin = fmt.Sprint("restore of revision ", p.number)
+	p.Name, p.Origin, p.Before = nameBackup(p.At), fmt.Sprintf(originOfBackups, p.Number), 1
+	if h.findOutcome(p.Number).ID == found.config.ID { // otherwise it is older than all of today's revisions
+		p.Before = p.Number + 1
+	}
+
+	p.notes = h.describeUndoneRevisions(p)
 	s.addChangesByHand(p, found.config.ID)
 	p.notes = append(p.notes, s.describeRecreatedVolumes(p)...)
 
@@ -107,10 +69,10 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager) (*rest
 		return nil, err
 	}
 
-	p.lastSpecs = map[string]*swarm.ServiceSpec{}
-	for name := range p.revision.Services {
-		if last, _ := s.findLastService(name); last != nil {
-			p.lastSpecs[name] = &last.Spec
+	p.LastSpecs = map[string]*swarm.ServiceSpec{}
+	for name := range p.Revision.Services {
+		if last, _ := s.FindLastService(name); last != nil {
+			p.LastSpecs[name] = &last.Spec
 		}
 	}
 
@@ -121,22 +83,22 @@ func (s *backupSearch) findPoint(ctx context.Context, m *control.Manager) (*rest
 	for _, v := range p.volumes {
 		parts = append(parts, v.backup.ID)
 	}
-	p.id = fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, parts)))
+	p.ID = fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, parts)))
 	return p, nil
 }
 
 // checkNotPreview refuses a preview, which would come back as a stack without its restrictions and its end.
-func (s *backupSearch) checkNotPreview(found *savedRevision) error {
-	if found.snap.Preview(s.stack) != nil {
-		return refusal("%s is a preview, and previews have no backups: deploy it again", s.stack)
+func (s *BackupSearch) checkNotPreview(found *savedRevision) error {
+	if found.snap.Preview(s.Stack) != nil {
+		return refusal("%s is a preview, and previews have no backups: deploy it again", s.Stack)
 	}
 	return nil
 }
 
 // addVolumes adds the backups of the volumes that the point's revision mounts, and chooses their nodes.
-func (s *backupSearch) addVolumes(p *restorePoint) error {
+func (s *BackupSearch) addVolumes(p *Point) error {
 	volumes := slices.DeleteFunc(s.listVolumes(), func(v savedVolume) bool {
-		return len(listMounters(p.revision, v.record)) == 0
+		return len(listMounters(p.Revision, v.record)) == 0
 	})
 	slices.SortStableFunc(volumes, func(a, b savedVolume) int { return cmp.Compare(a.record.Name, b.record.Name) })
 
@@ -174,9 +136,9 @@ func (s *backupSearch) addVolumes(p *restorePoint) error {
 	return nil
 }
 
-func (s *backupSearch) hadBackupHook(volumeID string) bool {
-	return slices.ContainsFunc(s.states, func(state knownState) bool {
-		v, ok := store.Get[*cluster.Volume](state.snap, volumeID)
+func (s *BackupSearch) hadBackupHook(volumeID string) bool {
+	return slices.ContainsFunc(s.States, func(state KnownState) bool {
+		v, ok := store.Get[*cluster.Volume](state.Snap, volumeID)
 		return ok && v.Settings.Backup.Before != ""
 	})
 }
@@ -199,20 +161,20 @@ func listMounters(revision cluster.Revision, v *cluster.Volume) (specs []swarm.S
 }
 
 // findPresentVolume returns today's record of a saved volume, or of the volume that has taken its place, or nil.
-func (s *backupSearch) findPresentVolume(saved *cluster.Volume) *cluster.Volume {
-	if v, ok := store.Get[*cluster.Volume](s.live, saved.ID); ok {
+func (s *BackupSearch) findPresentVolume(saved *cluster.Volume) *cluster.Volume {
+	if v, ok := store.Get[*cluster.Volume](s.Live, saved.ID); ok {
 		return v
 	}
 
-	for v := range s.live.VolumesByName(saved.Name) {
+	for v := range s.Live.VolumesByName(saved.Name) {
 		if servesSameSlot(v, saved) {
 			return v
 		}
 	}
 
 	// The volume's service may have got another name since.
-	for v := range s.live.VolumesByName(saved.Name) {
-		if slices.Contains(v.Owners, cluster.StackOwner(s.stack)) && s.servesHeir(v, saved) {
+	for v := range s.Live.VolumesByName(saved.Name) {
+		if slices.Contains(v.Owners, cluster.StackOwner(s.Stack)) && s.servesHeir(v, saved) {
 			return v
 		}
 	}
@@ -220,9 +182,9 @@ func (s *backupSearch) findPresentVolume(saved *cluster.Volume) *cluster.Volume 
 }
 
 // servesHeir reports whether a volume serves a slot whose number a service that no longer exists has had on saved.
-func (s *backupSearch) servesHeir(v, saved *cluster.Volume) bool {
+func (s *BackupSearch) servesHeir(v, saved *cluster.Volume) bool {
 	return slices.ContainsFunc(saved.Users, func(former cluster.VolumeUser) bool {
-		_, exists := findInStack(s.live, s.stack, former.Service)
+		_, exists := findService(s.Live, s.Stack, former.Service)
 		hasSameSlot := func(u cluster.VolumeUser) bool { return u.Slot == former.Slot }
 		return !exists && former.Slot > 0 && slices.ContainsFunc(v.Users, hasSameSlot)
 	})
@@ -230,23 +192,23 @@ func (s *backupSearch) servesHeir(v, saved *cluster.Volume) bool {
 
 // chooseNode returns the ID of a node that can run the services of a volume which no longer exists, or "". It prefers
 // the node with their other volumes, and then the volume's earlier node.
-func (s *backupSearch) chooseNode(p *restorePoint, v *cluster.Volume) string {
-	specs, votes := listMounters(p.revision, v), map[string]int{}
+func (s *BackupSearch) chooseNode(p *Point, v *cluster.Volume) string {
+	specs, votes := listMounters(p.Revision, v), map[string]int{}
 	for _, spec := range specs {
-		for _, n := range control.EligibleNodes(s.live, &spec) {
+		for _, n := range control.EligibleNodes(s.Live, &spec) {
 			votes[n.ID]++
 		}
 	}
 
 	var preferred []string
-	for other := range store.List[*cluster.Volume](s.live) {
+	for other := range store.List[*cluster.Volume](s.Live) {
 		if sharesUser(other, v) {
 			preferred = append(preferred, other.Home)
 		}
 	}
 
 	for _, node := range slices.Concat(preferred, []string{v.Home}, slices.Sorted(maps.Keys(votes))) {
-		_, hasNamesake := s.live.VolumeAt(node, v.Name)
+		_, hasNamesake := s.Live.VolumeAt(node, v.Name)
 		getsNamesake := slices.ContainsFunc(p.volumes, func(o pointVolume) bool {
 			return o.node == node && o.name == v.Name
 		})
@@ -257,30 +219,30 @@ func (s *backupSearch) chooseNode(p *restorePoint, v *cluster.Volume) string {
 	return ""
 }
 
-// findLastService returns the stack's service of that name from the newest state that has it.
-func (s *backupSearch) findLastService(name string) (*cluster.Service, *store.Snapshot) {
-	for _, state := range s.states {
-		if service, ok := findInStack(state.snap, s.stack, name); ok {
-			return service, state.snap
+// FindLastService returns the stack's service of that name from the newest state that has it.
+func (s *BackupSearch) FindLastService(name string) (*cluster.Service, *store.Snapshot) {
+	for _, state := range s.States {
+		if service, ok := findService(state.Snap, s.Stack, name); ok {
+			return service, state.Snap
 		}
 	}
 	return nil, nil
 }
 
 // describeMismatches returns the plan's notes on backups that do not show that they match the revision.
-func describeMismatches(p *restorePoint) (notes []string) {
-	if !rollout.Specs(p.revision.Services).HasMigrations() {
+func describeMismatches(p *Point) (notes []string) {
+	if !rollout.Specs(p.Revision.Services).HasMigrations() {
 		return nil
 	}
 
 	for _, v := range p.volumes {
 		switch mark := v.backup.Mark; {
-		case mark.Lacks(p.dataMark):
+		case mark.Lacks(p.DataMark):
 			notes = append(notes, fmt.Sprintf("The backup of %s %s. The next deploy runs the migrations.",
-				v.name, mark.DescribeMismatch(p.dataMark)))
-		case mark.DescribeMismatch(p.dataMark) != "":
+				v.name, mark.DescribeMismatch(p.DataMark)))
+		case mark.DescribeMismatch(p.DataMark) != "":
 			notes = append(notes, fmt.Sprintf("The backup of %s %s. For data that matches, choose an earlier time.",
-				v.name, mark.DescribeMismatch(p.dataMark)))
+				v.name, mark.DescribeMismatch(p.DataMark)))
 		case mark.Revision == 0:
 			notes = append(notes, "The backup of "+v.name+" does not name its revision, so it was matched by its time.")
 		}
@@ -289,9 +251,9 @@ func describeMismatches(p *restorePoint) (notes []string) {
 }
 
 // describeUnpinnedImages returns the plan's note on images that do not come back with the stack.
-func describeUnpinnedImages(p *restorePoint) (notes []string) {
+func describeUnpinnedImages(p *Point) (notes []string) {
 	var tags []string
-	for _, spec := range p.revision.Services {
+	for _, spec := range p.Revision.Services {
 		if tag, digest := cluster.SplitDigest(cluster.ImageOf(&spec)); digest == "" && tag != "" {
 			tags = addSorted(tags, tag)
 		}
@@ -302,25 +264,25 @@ func describeUnpinnedImages(p *restorePoint) (notes []string) {
 	return notes
 }
 
-// findImageArchives returns the saved states whose archives have the point's built images that the swarm has lost.
-func (s *backupSearch) findImageArchives(p *restorePoint) (archives []SavedState, _ error) {
-	for _, name := range slices.Sorted(maps.Keys(p.revision.Services)) {
-		for id := range cluster.SwarmImageIDs(new(p.revision.Services[name].TaskTemplate)) {
-			if img, ok := store.Get[*cluster.Image](s.live, id); ok && len(s.live.ReadyHolders(img)) > 0 {
+// FindImageArchives returns the saved states whose archives have the point's built images that the swarm has lost.
+func (s *BackupSearch) FindImageArchives(p *Point) (archives []SavedState, _ error) {
+	for _, name := range slices.Sorted(maps.Keys(p.Revision.Services)) {
+		for id := range cluster.SwarmImageIDs(new(p.Revision.Services[name].TaskTemplate)) {
+			if img, ok := store.Get[*cluster.Image](s.Live, id); ok && len(s.Live.ReadyHolders(img)) > 0 {
 				continue
 			}
 
 			isWanted := func(img *cluster.Image) bool { return img.ID == id }
-			i := slices.IndexFunc(s.states, func(state knownState) bool {
-				return len(state.Images) > 0 && slices.ContainsFunc(disaster.NeededImages(state.snap), isWanted)
+			i := slices.IndexFunc(s.States, func(state KnownState) bool {
+				return len(state.Images) > 0 && slices.ContainsFunc(disaster.NeededImages(state.Snap), isWanted)
 			})
 			if i < 0 {
 				return nil, refusal("no node and no backup has the image of %s in revision %d.\n"+
-					"Choose another time, or deploy that code and use 'shoal volume restore'", name, p.number)
+					"Choose another time, or deploy that code and use 'shoal volume restore'", name, p.Number)
 			}
 
-			if !slices.ContainsFunc(archives, func(a SavedState) bool { return a.ID == s.states[i].ID }) {
-				archives = append(archives, s.states[i].SavedState)
+			if !slices.ContainsFunc(archives, func(a SavedState) bool { return a.ID == s.States[i].ID }) {
+				archives = append(archives, s.States[i].SavedState)
 			}
 		}
 	}

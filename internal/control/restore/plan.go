@@ -1,9 +1,9 @@
-package stacks
+package restore
 
 import (
-	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,35 +19,53 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
-	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// planRestore checks the volumes of a restore, and completes its plan. It returns nil for other submissions, and for a
-// restore without volumes. rehearsed has the restored specs, and changes the rollout that writes them.
-func (s *submission) planRestore(
-	ctx context.Context,
-	snap, rehearsed *store.Snapshot,
-	changes *cluster.Rollout,
-) (*cluster.DataRestore, error) {
-	if s.kind != kindRestore {
-		return nil, nil
-	}
+// Request is the restore of a point, with a user's choices.
+type Request struct {
+	shoalapi.StackRestore
+	Point *Point
+	// Plan and Records are the results of the last attempt. The records have their moves, and are not written yet.
+	Plan    shoalapi.StackRestorePlan
+	Records []*cluster.Volume
+}
 
-	r, now := s.restore, changes.StartedAt
-	volumes, err := r.chooseVolumes(snap, s.stack, s.specs())
+// Key returns the [cluster.DataRestore.Point] of the request.
+func (r *Request) Key() string {
+	choices := fmt.Appendf(nil, "%q %q %q", r.Point.ID, addSorted(nil, r.Keep...), addSorted(nil, r.Empty...))
+	return fmt.Sprintf("%.16x", sha256.Sum256(choices))
+}
+
+// Rehearsal is the result of giving the services their restored specs on a copy of the cluster state.
+type Rehearsal struct {
+	Stack string
+	Specs rollout.Specs
+	// Written has the records of the local volumes to which those specs write, by name.
+	Written map[string][]*cluster.Volume
+	// Before is the cluster state without the restore. After has the specs, and Changes is the rollout that writes them.
+	Before, After *store.Snapshot
+	Changes       *cluster.Rollout
+	// Notes are further sentences for the plan.
+	Notes []string
+}
+
+// PlanVolumes checks the volumes of a restore, and completes its plan. It returns nil for a restore without volumes.
+func (r *Request) PlanVolumes(ctx context.Context, s Rehearsal) (*cluster.DataRestore, error) {
+	snap, now := s.Before, s.Changes.StartedAt
+	volumes, err := r.chooseVolumes(s)
 	if err != nil {
 		return nil, err
 	}
 
-	dumps := r.listDumpsOf(slices.Concat(r.Keep, r.Empty), s.specs())
-	restore := &cluster.DataRestore{Point: r.key(), Phase: cluster.PhaseFetching}
-	r.records, r.plan.Volumes = nil, nil
+	dumps := r.listDumpsOf(slices.Concat(r.Keep, r.Empty), s.Specs)
+	restore := &cluster.DataRestore{Point: r.Key(), Phase: cluster.PhaseFetching}
+	r.Records, r.Plan.Volumes = nil, nil
 	for _, pv := range volumes {
-		v, isNew := findOrMakeRecord(snap, s.stack, pv, now)
+		v, isNew := findOrMakeRecord(snap, s.Stack, pv, now)
 		move := &cluster.VolumeMove{
 			ID:         cluster.NewID(),
 			To:         cmp.Or(pv.node, v.Home),
@@ -55,22 +73,22 @@ func (s *submission) planRestore(
 			Step:       cluster.StepCopying,
 			Backup:     pv.backup,
 			Checkpoint: pv.checkpoint,
-			Stack:      s.stack,
+			Stack:      s.Stack,
 			AsideEpoch: pv.aside.Epoch,
-			AsideMark:  pv.aside.DataMark,
+			AsideMark:  pv.aside.SetAside.DataMark,
 			Since:      now,
 			Requested:  true,
 		}
 		if err := checkRestorable(snap, v, move, isNew); err != nil {
 			return nil, refusal("volume %s cannot be restored: %v", v.Name, err)
 		}
-		if err := checkRightsToData(ctx, snap, s.stack, v); err != nil {
+		if err := checkRightsToData(ctx, snap, s.Stack, v); err != nil {
 			return nil, err
 		}
-		if err := checkRoomForOldData(ctx, v, move); err != nil {
+		if err := checkRoomForOldData(ctx, snap, v, move); err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(r.records, func(other *cluster.Volume) bool { return other.ID == v.ID }) {
+		if slices.ContainsFunc(r.Records, func(other *cluster.Volume) bool { return other.ID == v.ID }) {
 			return nil, refusal("the restore point has two versions of volume %s for one node", v.Name)
 		}
 
@@ -86,7 +104,7 @@ func (s *submission) planRestore(
 		}
 
 		v.Moving, v.Stuck = move, ""
-		r.records, r.plan.Volumes = append(r.records, v), append(r.plan.Volumes, shown)
+		r.Records, r.Plan.Volumes = append(r.Records, v), append(r.Plan.Volumes, shown)
 		restore.Volumes = append(restore.Volumes, cluster.VolumeSwap{
 			ID:        v.ID,
 			Name:      v.Name,
@@ -95,52 +113,53 @@ func (s *submission) planRestore(
 		})
 	}
 
-	r.writeNotes(s.specs(), dumps)
-	r.plan.Notes = slices.Concat(r.plan.Notes, s.restoreNotes,
-		describeServiceChanges(snap, changes), describePause(snap, s.stack, s.specs()), describeRepetition(r.records),
-		describeOldData(r.records), describeUnsavedData(snap, s.stack, r.records))
+	r.writeNotes(s.Specs, dumps)
+	r.Plan.Notes = slices.Concat(r.Plan.Notes, describeServiceChanges(snap, s.Changes), s.Notes,
+		describeRepetition(r.Records), describeOldData(snap, s.Stack, r.Records),
+		describeUnsavedData(snap, s.Stack, r.Records))
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}
 
-	if err := checkRestart(rehearsed, s.stack, now); err != nil {
+	if err := CheckRestart(s.After, s.Stack, now); err != nil {
 		return nil, fmt.Errorf("%w.\nNothing was changed. To go on without that service, stop it first", err)
 	}
-	r.plan.Notes = slices.Concat(describeDowntime(snap, s.stack), r.plan.Notes, describeUndo(snap, s.stack))
+	r.Plan.Notes = slices.Concat(describeDowntime(snap, s.Stack), r.Plan.Notes, describeUndo(snap, s.Stack))
 	return restore, nil
 }
 
 // chooseVolumes returns the volumes to replace: those of the point, and those that start empty. It refuses a request
 // that makes no choice for another written volume, unless that only asks for the plan.
-func (r *restoreRequest) chooseVolumes(snap *store.Snapshot, stack string, specs rollout.Specs) ([]pointVolume, error) {
-	volumes, covered := slices.Clone(r.point.volumes), map[string]bool{}
+func (r *Request) chooseVolumes(s Rehearsal) ([]pointVolume, error) {
+	snap, stack := s.Before, s.Stack
+	volumes, covered := slices.Clone(r.Point.volumes), map[string]bool{}
 	for _, pv := range volumes {
 		v, _ := findOrMakeRecord(snap, stack, pv, time.Time{})
 		covered[v.ID], covered[v.Name] = true, true
 	}
 
 	var lacking []string
-	r.plan.Uncovered = nil
-	for _, w := range listWrittenVolumes(snap, stack, specs) {
+	r.Plan.Uncovered = nil
+	for _, name := range slices.Sorted(maps.Keys(s.Written)) {
 		// Replicas on several nodes have a record each, and the point may lack some of them.
-		others := slices.DeleteFunc(w.records, func(v *cluster.Volume) bool { return covered[v.ID] })
-		if covered[w.name] && len(others) == 0 {
+		others := slices.DeleteFunc(slices.Clone(s.Written[name]), func(v *cluster.Volume) bool { return covered[v.ID] })
+		if covered[name] && len(others) == 0 {
 			continue
 		}
 
-		lacking = append(lacking, w.name)
-		switch isKept, isEmptied := slices.Contains(r.Keep, w.name), slices.Contains(r.Empty, w.name); {
+		lacking = append(lacking, name)
+		switch isKept, isEmptied := slices.Contains(r.Keep, name), slices.Contains(r.Empty, name); {
 		case isKept && isEmptied:
-			return nil, invalidArgument("volume %s cannot both keep its data and start empty", w.name)
+			return nil, invalidArgument("volume %s cannot both keep its data and start empty", name)
 		case isKept:
-		case isEmptied && len(others) == 0 && hasRunWith(snap, stack, w.name):
-			return nil, refusal("the swarm does not track the data of volume %s, and cannot empty it", w.name)
+		case isEmptied && len(others) == 0 && hasRunWith(snap, stack, name):
+			return nil, refusal("the swarm does not track the data of volume %s, and cannot empty it", name)
 		case isEmptied:
 			for _, v := range others {
 				volumes = append(volumes, pointVolume{name: v.Name, id: v.ID})
 			}
 		default:
-			r.plan.Uncovered = append(r.plan.Uncovered, w.name)
+			r.Plan.Uncovered = append(r.Plan.Uncovered, name)
 		}
 	}
 
@@ -152,8 +171,8 @@ func (r *restoreRequest) chooseVolumes(snap *store.Snapshot, stack string, specs
 				name, cmp.Or(strings.Join(lacking, ", "), "none"))
 		}
 	}
-	if len(r.plan.Uncovered) > 0 && !r.OnlyPlans {
-		return nil, r.refuseUncovered(snap, specs)
+	if len(r.Plan.Uncovered) > 0 && !r.OnlyPlans {
+		return nil, r.refuseUncovered(snap, s.Specs)
 	}
 	return volumes, nil
 }
@@ -170,8 +189,8 @@ func hasRunWith(snap *store.Snapshot, stack, volume string) bool {
 	return false
 }
 
-func (r *restoreRequest) refuseUncovered(snap *store.Snapshot, specs rollout.Specs) error {
-	names := r.plan.Uncovered
+func (r *Request) refuseUncovered(snap *store.Snapshot, specs rollout.Specs) error {
+	names := r.Plan.Uncovered
 	lines := []string{
 		"the stack writes to " + text.List(names) + ", which the restore point lacks.",
 		"Nothing was changed. Choose for each volume:",
@@ -192,10 +211,10 @@ func (r *restoreRequest) refuseUncovered(snap *store.Snapshot, specs rollout.Spe
 }
 
 // listDumpsOf names the point's volumes that may hold a dump of the lacking volumes, because one service mounts both.
-func (r *restoreRequest) listDumpsOf(lacking []string, specs rollout.Specs) (names []string) {
+func (r *Request) listDumpsOf(lacking []string, specs rollout.Specs) (names []string) {
 	for _, spec := range specs {
 		mounted := homes.Names(homes.NextTask(&cluster.Service{Service: swarm.Service{Spec: spec}}, 1))
-		for _, v := range r.point.volumes {
+		for _, v := range r.Point.volumes {
 			if v.holdsDump && slices.Contains(mounted, v.name) && slices.ContainsFunc(mounted, isAmong(lacking)) {
 				names = addSorted(names, v.name)
 			}
@@ -232,7 +251,7 @@ func findOrMakeRecord(snap *store.Snapshot, stack string, pv pointVolume, now ti
 
 // checkRestorable returns why a move of a stack's restore cannot begin.
 func checkRestorable(snap *store.Snapshot, v *cluster.Volume, move *cluster.VolumeMove, isNew bool) error {
-	if err := checkUnshared(snap, move.Stack, v); err != nil {
+	if err := CheckUnshared(snap, move.Stack, v); err != nil {
 		return err
 	}
 
@@ -242,6 +261,8 @@ func checkRestorable(snap *store.Snapshot, v *cluster.Volume, move *cluster.Volu
 	switch {
 	case !isUp(move.To) && move.Source == cluster.SourceCheckpoint:
 		return fmt.Errorf("its checkpoint is on %s, which is down.\nWait for it, or use 'shoal stack restore'", host)
+	case !isUp(move.To) && move.Source == cluster.SourceAside:
+		return fmt.Errorf("that data is on %s, which is down.\nWait for it, or add --keep-volume %s", host, v.Name)
 	case !isUp(move.To):
 		return fmt.Errorf("%s is down: wait for that node, or run 'shoal volume forget %s'", host, v.Name)
 	case target.FeatureLevel() < cluster.Level6 && move.Source != cluster.SourceBackup,
@@ -291,9 +312,9 @@ func mayMount(s *cluster.Service, v *cluster.Volume) bool {
 	return mountsInSlot(1) || slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool { return mountsInSlot(u.Slot) })
 }
 
-// checkUnshared returns an error if a service outside the stack uses the volume. It does not name that service,
+// CheckUnshared returns an error if a service outside the stack uses the volume. It does not name that service,
 // which the user may not see.
-func checkUnshared(snap *store.Snapshot, stack string, v *cluster.Volume) error {
+func CheckUnshared(snap *store.Snapshot, stack string, v *cluster.Volume) error {
 	if len(v.Owners) > 0 && !slices.Contains(v.Owners, cluster.StackOwner(stack)) {
 		return errors.New("it belongs to another stack or service")
 	}
@@ -310,11 +331,11 @@ func checkUnshared(snap *store.Snapshot, stack string, v *cluster.Volume) error 
 }
 
 // writeNotes adds to the plan what a person should know before and after the restore.
-func (r *restoreRequest) writeNotes(specs rollout.Specs, dumps []string) {
-	notes := slices.Clone(r.point.notes)
+func (r *Request) writeNotes(specs rollout.Specs, dumps []string) {
+	notes := slices.Clone(r.Point.notes)
 
 	var times []time.Time
-	for _, v := range r.point.volumes {
+	for _, v := range r.Point.volumes {
 		times = append(times, v.at)
 	}
 	slices.SortFunc(times, time.Time.Compare)
@@ -331,11 +352,11 @@ func (r *restoreRequest) writeNotes(specs rollout.Specs, dumps []string) {
 	if paths := listUntrackedPaths(specs); len(paths) > 0 {
 		outside += " That includes " + text.ListSome(paths, 5) + "."
 	}
-	r.plan.Notes, r.plan.NextSteps = append(notes, outside), nil
+	r.Plan.Notes, r.Plan.NextSteps = append(notes, outside), nil
 
 	for _, dump := range dumps {
-		r.plan.Notes = append(r.plan.Notes, "Afterwards, you have to load the dump in "+dump+".")
-		r.plan.NextSteps = append(r.plan.NextSteps, describeDumpSteps(specs, dump)...)
+		r.Plan.Notes = append(r.Plan.Notes, "Afterwards, you have to load the dump in "+dump+".")
+		r.Plan.NextSteps = append(r.Plan.NextSteps, describeDumpSteps(specs, dump)...)
 	}
 }
 
@@ -369,47 +390,4 @@ func describeDumpSteps(specs rollout.Specs, volume string) []string {
 	resume := "Its backups are paused, because their hook would overwrite the dump. " +
 		"After loading it, resume them: 'shoal volume backup " + volume + "'"
 	return []string{load, resume}
-}
-
-// adaptLosses returns what a restore takes away, given the losses of its specs alone. before is the cluster state
-// without the restore, and after has its secrets.
-func (s *submission) adaptLosses(found []losses.Loss, before, after *store.Snapshot) []losses.Loss {
-	if s.kind != kindRestore {
-		return found
-	}
-
-	// The usual warning about a changed secret is the wrong way round here: the data needs the old value.
-	found = slices.DeleteFunc(found, func(l losses.Loss) bool { return l.Kind == shoalapi.AllowSecrets })
-	for _, name := range s.listRevertedSecrets(before, after) {
-		found = append(found, losses.Loss{
-			Kind: shoalapi.AllowSecrets,
-			Text: "secret " + name + " has changed since then. The data knows only its old value, so the services " +
-				"get that back. If it was leaked, change it again",
-			Advice: "choose a later restore point",
-		})
-	}
-
-	// For other stacks, the client's question about the plan is enough.
-	if loadStack(before, s.stack).IsProtected {
-		found = append(found, losses.Loss{
-			Kind:   shoalapi.AllowData,
-			Text:   "the stack loses what was written since the restore point",
-			Advice: "to take back only the code, use a plain 'shoal stack rollback'",
-		})
-	}
-	return found
-}
-
-// listRevertedSecrets names the secrets whose values in the submission are not the current ones.
-func (s *submission) listRevertedSecrets(before, after *store.Snapshot) (names []string) {
-	for _, service := range s.Services {
-		for _, ref := range fileReferences(&service.Spec) {
-			restored, isSecret := store.Get[*cluster.SecretData](after, *ref.id)
-			current, exists := store.Get[*cluster.SecretData](before, ref.latest(before).ID)
-			if isSecret && exists && !bytes.Equal(restored.Data, current.Data) {
-				names = addSorted(names, ref.name)
-			}
-		}
-	}
-	return names
 }
