@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -64,7 +65,8 @@ func TestTheConsoleRestoresAStack(t *testing.T) {
 
 	p.See("Nodes ready") // the sign-in ends on the overview
 	p.Visit("#/stack/shop")
-	p.Press("Roll back with data to revision 1")
+	checkpoint := regexp.MustCompile(`checkpoint-\w+`).FindString(tl.shoal(1, "stack", "history", "shop"))
+	p.Press("Roll back with data to " + checkpoint)
 	confirm("Roll back with data")
 
 	tl.shoal(1, "backup", "create", "--all", "--keep", "all", "local", filepath.Join(tl.Host(1).Dir, "repo"))

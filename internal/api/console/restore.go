@@ -11,7 +11,7 @@ import (
 )
 
 func rollBackWithData(ctx context.Context, c *call) (string, error) {
-	err := c.restoreStack(ctx, shoalapi.StackRestore{To: c.input.Revision})
+	err := c.restoreStack(ctx, shoalapi.StackRestore{Name: c.input.RestorePoint})
 	return "Rolling back " + c.target.name + " with its data", err
 }
 
@@ -32,6 +32,9 @@ func (c *call) restoreStack(ctx context.Context, request shoalapi.StackRestore) 
 	}
 	if err != nil {
 		return err
+	}
+	if request.Name != "" && plan.Name == "" { // it has planned another point
+		return invalidArgument("this needs a newer version of Shoal on the leader: finish the upgrade")
 	}
 	if plan.IsUnderWay {
 		return invalidArgument("%s is already going back to revision %d", c.target.name, plan.Revision)

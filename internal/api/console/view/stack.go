@@ -52,7 +52,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
 	stack := stacks.InspectStack(ctx, r.Records, r.Reports, out.Name, r.Now, false)
-	out.IsProtected, out.Checkpoints = stack.IsProtected, stack.Checkpoints
+	out.IsProtected, out.Timeline = stack.IsProtected, stack.Timeline
 	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
 	out.Maintenance = stack.Maintenance
 	if len(stack.Revisions) == 0 {

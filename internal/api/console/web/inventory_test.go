@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -215,6 +216,46 @@ func (v inventory) overview() wire.Overview {
 	}
 }
 
+// listTimeline returns the timeline of the revisions, with each kind of data before the newest.
+func listTimeline(revisions []wire.Revision) (timeline []shoalapi.TimelineEntry) {
+	for _, r := range slices.Backward(revisions) {
+		entry := shoalapi.TimelineEntry{Kind: shoalapi.TimelineRevision, At: r.CreatedAt, Revision: r.Number}
+		timeline = append(timeline, entry)
+	}
+	if len(timeline) == 0 {
+		return nil
+	}
+
+	volumes := []shoalapi.RestoredVolume{{Name: "shop_data", Node: "node1", Size: 48 << 20}}
+	return slices.Insert(timeline, len(timeline)-1, []shoalapi.TimelineEntry{{
+		Kind:    shoalapi.TimelineDeletedCheckpoint,
+		Name:    "checkpoint-7hd2m",
+		At:      ago(900),
+		Summary: "gone for shop_data",
+		Reason:  "its node has deleted it to free disk space",
+	}, {
+		Kind:    shoalapi.TimelineBackup,
+		Name:    "backup-20261218-030000",
+		At:      ago(435),
+		Summary: "newest backup in offsite",
+		Volumes: volumes,
+	}, {
+		Kind:    shoalapi.TimelineSetAside,
+		Name:    "shop_data@1",
+		At:      ago(90),
+		Summary: "data of revision 11, set aside by a failover",
+		Volumes: volumes,
+	}, {
+		Kind:     shoalapi.TimelineCheckpoint,
+		Name:     "checkpoint-k3x9q",
+		At:       ago(18),
+		Summary:  "data of revision 11",
+		Volumes:  volumes,
+		EndsAt:   ago(18 - 24*60),
+		IsChosen: true,
+	}}...)
+}
+
 func (v inventory) stack() wire.Stack {
 	stack := wire.Stack{
 		Name: v.service(0).Stack, Services: byID(min(v.services, 5), v.service), Can: allActions,
@@ -227,8 +268,7 @@ func (v inventory) stack() wire.Stack {
 			}
 			return r
 		}),
-		Checkpoints: []shoalapi.StackCheckpoint{{Revision: 11, Before: 12}},
-		Follow:      v.follow(), Policy: v.policy(), Variables: list(v.others, v.variable),
+		Follow: v.follow(), Policy: v.policy(), Variables: list(v.others, v.variable),
 		Previews: []wire.StackPreview{{
 			Stack:   "shop--pr-12",
 			State:   "live",
@@ -237,6 +277,7 @@ func (v inventory) stack() wire.Stack {
 			EndsAt:  time.Date(2030, 1, 2, 3, 4, 0, 0, time.UTC),
 		}},
 	}
+	stack.Timeline = listTimeline(stack.Revisions)
 	if len(stack.Revisions) == 0 {
 		return stack
 	}

@@ -139,7 +139,7 @@ func testRestore(t *testing.T, s *fakeServer, p *browser.Page) {
 
 	setPlan("shop_data")
 	p.Visit("#/stack/shop")
-	p.Press("Roll back with data to revision 11")
+	p.Press("Roll back with data to checkpoint-k3x9q")
 	p.SeeIn("dialog", "2026-12-18 10:00:00", "shop_dump@1", "not in the restore point")
 	p.Until(`document.querySelector("dialog .danger").ariaDisabled === "true"`)
 	p.Audit()
@@ -157,7 +157,13 @@ func testRestore(t *testing.T, s *fakeServer, p *browser.Page) {
 
 	none, point := []string{}, shoalapi.BackupPoint{At: now, From: "offsite"}
 	wantApplied(t, s,
-		wire.Input{Target: "shop", Basis: "first", Revision: 11, Keep: none, Empty: []string{"shop_data"}},
+		wire.Input{
+			Target:       "shop",
+			Basis:        "first",
+			RestorePoint: "checkpoint-k3x9q",
+			Keep:         none,
+			Empty:        []string{"shop_data"},
+		},
 		wire.Input{Target: "shop", Basis: "first", Point: point, Keep: none, Empty: none})
 
 	s.update(func(st *state) {

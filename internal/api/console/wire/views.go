@@ -192,8 +192,8 @@ type Stack struct {
 	Revisions                  []Revision // newest first
 	// Unmigrated and Reminders are those of [shoalapi.Stack].
 	Unmigrated, Reminders []string `json:",omitempty"`
-	// Checkpoints lists the revisions whose data can be rolled back.
-	Checkpoints []shoalapi.StackCheckpoint `json:",omitempty"`
+	// Timeline is that of [shoalapi.Stack], oldest first.
+	Timeline []shoalapi.TimelineEntry `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.
 	Stages []shoalapi.Stage `json:",omitempty"`
 	// Behind holds the services that run an earlier revision than the latest, with its number.

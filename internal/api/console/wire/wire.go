@@ -86,10 +86,11 @@ type Input struct {
 	// LoopbackPorts is the user's choice among [Preview.OpenDatabases].
 	LoopbackPorts []cluster.ServicePort `json:",omitempty"`
 
-	// Point chooses the backups of restore-stack, as Revision chooses the checkpoint of rollback-with-data. Keep and
-	// Empty are for both; see [shoalapi.StackRestore].
-	Point       shoalapi.BackupPoint `json:",omitzero"`
-	Keep, Empty []string             `json:",omitempty"`
+	// Point chooses the backups of restore-stack, and RestorePoint names the entry of the timeline for
+	// rollback-with-data. Keep and Empty are for both; see [shoalapi.StackRestore].
+	RestorePoint string               `json:",omitempty"`
+	Point        shoalapi.BackupPoint `json:",omitzero"`
+	Keep, Empty  []string             `json:",omitempty"`
 
 	// Variables and OnlyStores are for change-variables. Data holds an env file to import, also for create-from-git.
 	Variables  cluster.VariableChange `json:",omitzero"`

@@ -449,6 +449,7 @@ export interface Input {
   Page?: string;
   Addresses?: string;
   LoopbackPorts?: ServicePort[];
+  RestorePoint?: string;
   Point?: BackupPoint;
   Keep?: string[];
   Empty?: string[];
@@ -917,7 +918,7 @@ export interface Stack {
   Revisions?: Revision[] | null;
   Unmigrated?: string[];
   Reminders?: string[];
-  Checkpoints?: StackCheckpoint[];
+  Timeline?: TimelineEntry[];
   Stages?: Stage[];
   Behind?: Record<string, number>;
   Changed?: string[];
@@ -929,19 +930,6 @@ export interface Stack {
   Parent?: string;
   Previews?: StackPreview[];
   Can?: string[] | null;
-}
-
-export interface StackCheckpoint {
-  Revision: number;
-  Before: number;
-  HasMigration?: boolean;
-  At: string;
-  Took: number;
-  Volumes?: RestoredVolume[] | null;
-  Option?: string;
-  IsChosen?: boolean;
-  PrecedesFailure?: boolean;
-  EndsAt?: string;
 }
 
 export interface StackDiskUsage {
@@ -1055,6 +1043,18 @@ export interface TaskRow {
   Image: string;
   Error?: string;
   ExitCode?: number;
+}
+
+export interface TimelineEntry {
+  Kind: string;
+  Name?: string;
+  At?: string;
+  Revision?: number;
+  Summary?: string;
+  Reason?: string;
+  Volumes?: RestoredVolume[];
+  EndsAt?: string;
+  IsChosen?: boolean;
 }
 
 export interface TokenStatus {

@@ -1,8 +1,9 @@
-// A stack's revisions: what each one changed, and the buttons that roll back.
+// A stack's timeline: its revisions, the versions of its data, and the buttons that go back to them.
 
+import { bytes, capitalize, dateTime } from "../format";
 import { useView } from "../live";
 import { link } from "../router";
-import type { Revision, RevisionChanges, Stack } from "../wire";
+import type { Revision, RevisionChanges, Stack, TimelineEntry } from "../wire";
 import { type Action, ActionButtons, Changes } from "./action";
 import { Ago, Badge, Empty, Loaded, Remark, Section } from "./basics";
 import { Dialog, DialogButton } from "./dialog";
@@ -38,7 +39,6 @@ function RevisionActions({ stack, revision }: { stack: Stack; revision: Revision
   const { Number, WasLive, WasWritten } = revision;
   const isLatest = revision === stack.Revisions![0];
   const isOldest = revision === stack.Revisions!.at(-1);
-  const hasCheckpoint = stack.Checkpoints?.some((checkpoint) => checkpoint.Revision === Number);
   const rollBack: Action = {
     name: "rollback-stack",
     verb: "Roll back",
@@ -55,68 +55,113 @@ function RevisionActions({ stack, revision }: { stack: Stack; revision: Revision
         </DialogButton>
       )}
       {!isLatest && (WasLive || WasWritten) && <ActionButtons actions={[rollBack]} can={stack.Can} />}
-      {hasCheckpoint && stack.Can?.includes("rollback-with-data") && (
-        <RollBackWithDataButton stack={stack.Name} revision={Number} />
+    </>
+  );
+}
+
+/** A line of the timeline. It has a revision, or else its entry is a version of the data. */
+interface Row {
+  entry: TimelineEntry;
+  revision?: Revision;
+}
+
+function listRows({ Timeline, Revisions }: Stack): Row[] {
+  return (Timeline ?? []).toReversed().map((entry) => ({
+    entry,
+    revision: entry.Kind === "revision" ? Revisions?.find((r) => r.Number === entry.Revision) : undefined,
+  }));
+}
+
+function RevisionTitle({ stack, revision: r }: { stack: Stack; revision: Revision }) {
+  return (
+    <>
+      {stack.Can?.includes("deploy") ? (
+        <a href={link("edit", stack.Name, { revision: String(r.Number) })}>Revision {r.Number}</a>
+      ) : (
+        `Revision ${r.Number}`
+      )}{" "}
+      {r.State === "live" && stack.Unmigrated ? (
+        <Badge state="not migrated" tone="critical" />
+      ) : (
+        <RevisionState {...r} />
+      )}
+      {r.Commit && (
+        <p>
+          <CommitLine {...r.Commit} />
+        </p>
       )}
     </>
   );
 }
 
+function DataSummary({ Summary, Reason, Volumes, EndsAt }: TimelineEntry) {
+  const volumes = (Volumes ?? []).map((v) => `${v.Name} on ${v.Node}` + (v.Size ? ` (${bytes(v.Size)})` : ""));
+  return (
+    <>
+      {capitalize(Summary ?? "")}
+      {Reason && ": " + Reason}
+      {EndsAt && ", expires " + dateTime(EndsAt)}
+      {volumes.length > 0 && <p class="muted">{volumes.join(", ")}</p>}
+    </>
+  );
+}
+
+function DataActions({ stack, entry: { Kind, Name } }: { stack: Stack; entry: TimelineEntry }) {
+  const action = Kind === "backup" ? "restore-stack" : "rollback-with-data"; // backups require the admin role
+  const mayRestore = Name && Kind !== "deleted checkpoint" && stack.Can?.includes(action);
+  return mayRestore ? <RollBackWithDataButton stack={stack.Name} point={Name} /> : null;
+}
+
 export function DeploysSection({ stack }: { stack: Stack }) {
-  const revisions = stack.Revisions ?? [];
-  const title = ({ Number }: Revision) =>
-    stack.Can?.includes("deploy") ? (
-      <a href={link("edit", stack.Name, { revision: String(Number) })}>Revision {Number}</a>
-    ) : (
-      `Revision ${Number}`
-    );
-  const columns: Column<Revision>[] = [
+  const columns: Column<Row>[] = [
     {
-      title: "Revision",
-      cell: (r) => (
-        <>
-          {title(r)}{" "}
-          {r.State === "live" && stack.Unmigrated ? (
-            <Badge state="not migrated" tone="critical" />
-          ) : (
-            <RevisionState {...r} />
-          )}
-          {r.Commit && (
-            <p>
-              <CommitLine {...r.Commit} />
-            </p>
-          )}
-        </>
-      ),
+      title: "Revision or data",
+      cell: ({ entry, revision }) =>
+        revision ? (
+          <RevisionTitle stack={stack} revision={revision} />
+        ) : (
+          <>
+            <code>{entry.Name}</code> {entry.IsChosen && <Badge state="one step back" tone="idle" />}
+          </>
+        ),
     },
-    { title: "Changes", kind: "text", cell: (r) => r.Summary },
     {
-      title: "Deployed",
+      title: "Contents",
       kind: "text",
-      cell: (r) => (
+      cell: (row) => (row.revision ? row.revision.Summary : <DataSummary {...row.entry} />),
+    },
+    {
+      title: "Created",
+      kind: "text",
+      cell: ({ entry, revision: r }) => (
         <>
-          <Ago time={r.CreatedAt} />
-          {r.Who && <p class="muted">by {r.Who}</p>}
-          {r.Origin && r.Origin !== r.Who && !r.Commit && <p class="muted">{r.Origin}</p>}
+          <Ago time={entry.At} />
+          {r?.Who && <p class="muted">by {r.Who}</p>}
+          {r?.Origin && r.Origin !== r.Who && (entry.Summary || !r.Commit) && <p class="muted">{r.Origin}</p>}
         </>
       ),
     },
-    { title: "Actions", kind: "actions", cell: (r) => <RevisionActions stack={stack} revision={r} /> },
+    {
+      title: "Actions",
+      kind: "actions",
+      cell: ({ entry, revision }) =>
+        revision ? <RevisionActions stack={stack} revision={revision} /> : <DataActions stack={stack} entry={entry} />,
+    },
   ];
 
   // The top of the page already says why the latest revision failed.
-  const remarks = (r: Revision) =>
-    r === revisions[0]
+  const remarks = ({ revision: r }: Row) =>
+    r && r === stack.Revisions![0]
       ? (r.Warnings ?? []).map((text) => <Remark tone="warning" text={text} />)
-      : [r.State === "failed" && r.Reason && <Remark tone="critical" text={r.Reason} />];
+      : [r?.State === "failed" && r.Reason && <Remark tone="critical" text={r.Reason} />];
 
   const canRestore = stack.Can?.includes("restore-stack") && !stack.Parent; // previews have no backups
   return (
     <Section title="Deploys" actions={canRestore && <RestoreStackButton stack={stack.Name} />}>
       <Table
-        label="Revisions"
-        rows={revisions}
-        rowKey={(r) => r.Number}
+        label="Revisions and restore points"
+        rows={listRows(stack)}
+        rowKey={({ entry }) => [entry.Kind, entry.Name, entry.Revision, entry.Summary].join()}
         columns={columns}
         remarks={remarks}
         empty={

@@ -1,4 +1,4 @@
-// The dialogs that take a stack's code and data back together, from a checkpoint or from backups.
+// The dialogs that take a stack's code and data back together, to a restore point.
 
 import { useEffect, useState } from "preact/hooks";
 import { bytes, dateTime } from "../format";
@@ -11,14 +11,15 @@ import { Choice, Field, Form, type Values } from "./form";
 
 const uncoveredOptions = { "": "Choose…", keep: "Keep today's data", empty: "Start empty, and set today's data aside" };
 
-function describeVolume({ Name, Node, At, Size, KeptAs }: RestoredVolume): Change {
+function describeVolume({ Name, Node, Source, At, Size, KeptAs }: RestoredVolume): Change {
   const size = Size ? ` (${bytes(Size)})` : "";
+  const moment = At ? dateTime(At) : "data of an unknown time";
   return {
     Kind: "volume",
     Action: "restore",
     Name,
     Fields: [],
-    Effect: At ? `Goes back to ${dateTime(At)} on ${Node}${size}.` : `Starts empty on ${Node}.`,
+    Effect: Source === "empty" ? `Starts empty on ${Node}.` : `Goes back to ${moment} on ${Node}${size}.`,
     Notes: KeptAs ? [`Today's data is kept as ${KeptAs} until you remove it.`] : [],
   };
 }
@@ -111,12 +112,17 @@ function PlanDialog({ action, title, verb, input }: PlanProps) {
   );
 }
 
-export function RollBackWithDataButton({ stack, revision }: { stack: string; revision: number }) {
-  const title = `Roll back with data to revision ${revision}`;
+export function RollBackWithDataButton({ stack, point }: { stack: string; point: string }) {
+  const title = `Roll back with data to ${point}`;
   const verb = "Roll back with data";
   return (
     <DialogButton text={verb} label={title}>
-      <PlanDialog action="rollback-with-data" title={title} verb={verb} input={{ Target: stack, Revision: revision }} />
+      <PlanDialog
+        action="rollback-with-data"
+        title={title}
+        verb={verb}
+        input={{ Target: stack, RestorePoint: point }}
+      />
     </DialogButton>
   );
 }
