@@ -100,7 +100,9 @@ func (s oldStack) describeStack() string {
 	s.t.Helper()
 	var numbers []string
 	for _, line := range strings.Split(s.shoal(1, "stack", "history", s.name), "\n")[1:] {
-		numbers = append(numbers, strings.Fields(line)[0])
+		if isRevision := !strings.HasPrefix(line, " "); isRevision {
+			numbers = append(numbers, strings.Fields(line)[0])
+		}
 	}
 
 	tasks := slices.Concat(s.taskIDs(s.name+"_web"), s.taskIDs(s.name+"_worker"))

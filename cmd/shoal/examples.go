@@ -141,7 +141,7 @@ var exampleArgs = map[string][]string{
 	"stack logs":      {"--follow --since 10m shop"},
 	"stack plan":      {"-c compose.yaml shop"},
 	"stack restore":   {"shop", "--at 'yesterday 18:00' shop"},
-	"stack rollback":  {"shop", "--to 3 --wait shop", "--with-data shop"},
+	"stack rollback":  {"shop", "--to 3 --wait shop", "--with-data shop", "--with-data --to shop_data@1 shop"},
 	"stack protect":   {"shop"},
 	"stack unprotect": {"shop"},
 	"stack sleep":     {"shop"},

@@ -42,10 +42,13 @@ var meant = map[string]string{
 	"join":     "swarm join",
 	"manual":   "docs",
 	"plan":     "deploy --dry-run",
-	"restore":  "up --restore",
 	"rollback": "stack rollback",
 	"scale":    "service scale",
 }
+
+// waysBack answers a user who types 'shoal restore' or 'shoal undo'.
+const waysBack = `To list what a stack's code and data can go back to: shoal stack history STACK
+To restore a whole swarm from its backups: shoal up --restore`
 
 // groupHelp gives the root a help page of its own. The other commands inherit docker/cli's.
 func groupHelp(root *cobra.Command) {
@@ -81,6 +84,10 @@ func suggestCommand(err error, root *cobra.Command, args []string) error {
 	parent, rest, _ := root.Find(args)
 	if parent == nil || !parent.HasSubCommands() || len(rest) == 0 || strings.HasPrefix(rest[0], "-") {
 		return err
+	}
+
+	if parent == root && (rest[0] == "restore" || rest[0] == "undo") {
+		return fmt.Errorf("%w\n\n%s", err, waysBack)
 	}
 
 	parent.SuggestionsMinimumDistance = 2

@@ -164,6 +164,10 @@ func (u *stackUser) expandVariable(name string) string {
 		return cmp.Or(u.memory.lostHost, u.findDataHost()).name
 	case "$BACKUP":
 		return u.backupTime.Format(time.RFC3339)
+	case "$NEWEST_CHECKPOINT", "$NEWEST_BACKUP":
+		history, _ := u.run("stack", "history", stackName) // without the entry, the step fails
+		kind := strings.ToLower(strings.TrimPrefix(name, "$NEWEST_"))
+		return regexp.MustCompile(kind + `-[\w-]+`).FindString(history)
 	case "$FILES":
 		u.writeFile("soon.html", []byte(maintenanceText))
 		u.writeFile("scrub", []byte("sleep 1s"))

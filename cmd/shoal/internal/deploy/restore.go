@@ -37,6 +37,9 @@ func (d *Deployment) Restore(ctx context.Context, request shoalapi.StackRestore,
 	if plan.Before != request.Before || plan.IsUndo != request.Undo {
 		return errors.New("--before and --undo need a newer version of Shoal on the managers: run 'shoal upgrade'")
 	}
+	if request.Name != "" && plan.Name == "" {
+		return errors.New("--to NAME needs a newer version of Shoal on the managers: run 'shoal upgrade'")
+	}
 	if plan.IsUnderWay {
 		d.submitted = plan.Submitted
 		d.progress.Printf("%s is already going back to revision %d.", d.opts.Stack, plan.Revision)
@@ -109,9 +112,12 @@ func printRestorePlan(w io.Writer, stack string, plan shoalapi.StackRestorePlan,
 
 	var kept []string
 	for _, v := range plan.Volumes {
-		if v.Source == cluster.SourceEmpty {
+		switch {
+		case v.Source == cluster.SourceEmpty:
 			say("%s on %s starts empty.", v.Name, v.Node)
-		} else {
+		case v.At.IsZero():
+			say("%s on %s goes back to data of an unknown time.", v.Name, v.Node)
+		default:
 			say("%s on %s goes back to %s.", v.Name, v.Node, DescribeMoment(v.At, now))
 		}
 		if v.KeptAs != "" {
@@ -128,12 +134,16 @@ func printRestorePlan(w io.Writer, stack string, plan shoalapi.StackRestorePlan,
 	}
 }
 
+// FormatMoment returns a time in the zone of now, with its date unless that is today's.
+func FormatMoment(at, now time.Time) string {
+	at = at.In(now.Location())
+	if at.Format(time.DateOnly) == now.Format(time.DateOnly) {
+		return at.Format(time.TimeOnly)
+	}
+	return at.Format(time.DateTime)
+}
+
 // DescribeMoment returns a time in the zone of now with its age, such as "14:02:10 (6 minutes ago)".
 func DescribeMoment(at, now time.Time) string {
-	at = at.In(now.Location())
-	layout := time.DateTime
-	if at.Format(time.DateOnly) == now.Format(time.DateOnly) {
-		layout = time.TimeOnly
-	}
-	return fmt.Sprintf("%s (%s ago)", at.Format(layout), strings.ToLower(units.HumanDuration(now.Sub(at))))
+	return fmt.Sprintf("%s (%s ago)", FormatMoment(at, now), strings.ToLower(units.HumanDuration(now.Sub(at))))
 }

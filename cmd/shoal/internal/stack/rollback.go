@@ -3,7 +3,9 @@ package stack
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/docker/cli/cli"
 	"github.com/spf13/cobra"
@@ -15,8 +17,35 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
+// rollbackTarget is the value of --to: the number of a revision, or the name of a restore point.
+type rollbackTarget struct {
+	revision int
+	name     string
+}
+
+func (*rollbackTarget) Type() string { return "target" }
+
+func (t *rollbackTarget) String() string {
+	if t.revision != 0 {
+		return strconv.Itoa(t.revision)
+	}
+	return t.name
+}
+
+func (t *rollbackTarget) Set(value string) error {
+	if value == "" { // a script's unset variable must not choose the default
+		return errors.New("it is empty")
+	}
+
+	*t = rollbackTarget{name: value}
+	if number, err := strconv.ParseInt(value, 0, strconv.IntSize); err == nil {
+		*t = rollbackTarget{revision: int(number)}
+	}
+	return nil
+}
+
 func newRollbackCommand(dockerCLI *dryrun.Cli) *cobra.Command {
-	var to int
+	var target rollbackTarget
 	cmd := managerCommand(&cobra.Command{
 		Use:   "rollback [OPTIONS] STACK",
 		Short: "Revert a stack to a previous revision",
@@ -33,15 +62,20 @@ Before it starts code on data that this code has never run with, the command
 warns, and on a terminal it asks.
 
 A rollback does not undo a migration. With --with-data, the volumes go back too,
-to the checkpoint that a deploy took of them, and the services get the settings
-that they had then. The command shows its plan, asks, stops the stack briefly,
-and waits. It sets the replaced data aside, and --undo puts that back.`,
+and the services get the settings that they had then. Each such command goes one
+step further back, unless --to names an entry of 'stack history'. It shows its
+plan, asks, stops the stack briefly, and waits. It sets the replaced data aside,
+and --undo puts that back.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			before, _ := cmd.Flags().GetInt("before")
-			request := shoalapi.StackRestore{To: to, Before: before, Undo: isSet(cmd.Flags(), "undo")}
+			request := shoalapi.StackRestore{To: target.revision, Name: target.name, Before: before}
+			request.Undo = isSet(cmd.Flags(), "undo")
 			if isSet(cmd.Flags(), "with-data") {
 				return runRestore(cmd, dockerCLI, args[0], request)
+			}
+			if target.name != "" {
+				return fmt.Errorf("--to %.40q is no revision: a restore point needs --with-data", target.name)
 			}
 			if cmd.Flags().Changed("before") || request.Undo {
 				return errors.New("--before and --undo need --with-data")
@@ -74,16 +108,17 @@ and waits. It sets the replaced data aside, and --undo puts that back.`,
 			}
 
 			d := deploy.New(dockerCLI, opts)
-			if err := d.RollBack(ctx, to); err != nil || !wait {
+			if err := d.RollBack(ctx, target.revision); err != nil || !wait {
 				return err
 			}
 			return d.Wait(ctx)
 		},
 	})
-	cmd.Flags().IntVar(&to, "to", 0, "Revision to revert to, see 'stack history' (default: the previous one)")
-	cmd.Flags().Bool("with-data", false, "Also take the volumes back, to the checkpoint before the last release or that of --to")
+	cmd.Flags().Var(&target, "to", "Revision to revert to, or with --with-data the name of a restore point; "+
+		"see 'stack history' (default: one step back)")
+	cmd.Flags().Bool("with-data", false, "Also take the volumes back, by one step or to the restore point of --to")
 	cmd.Flags().Int("before", 0, "With --with-data, go to the checkpoint from before the deploy of this `revision`")
-	cmd.Flags().Bool("undo", false, "With --with-data, put back the data that the last restore has set aside")
+	cmd.Flags().Bool("undo", false, "With --with-data, put back the data that was set aside last")
 	addRestoreFlags(cmd)
 	addAllowFlag(cmd.Flags())
 	addWaitFlags(cmd, false, "Wait for the stack to converge, and explain why if it does not (default on a terminal)")

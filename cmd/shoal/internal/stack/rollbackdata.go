@@ -1,22 +1,13 @@
 package stack
 
 import (
-	"fmt"
-	"io"
-	"slices"
-	"strings"
-	"time"
-
-	"github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 // addRestoreFlags adds the flags that [runRestore] reads, besides those of addAllowFlag and addWaitFlags.
@@ -71,35 +62,4 @@ func runRestore(cmd *cobra.Command, dockerCLI *dryrun.Cli, stack string, request
 		return nil
 	}
 	return d.Wait(ctx)
-}
-
-// printCheckpoints lists a stack's checkpoints, newest first.
-func printCheckpoints(w io.Writer, stack string, all []shoalapi.StackCheckpoint) {
-	if len(all) == 0 {
-		return
-	}
-
-	fmt.Fprintf(w, "\nCheckpoints, for 'shoal stack rollback --with-data --to REVISION %s':\n", stack)
-	for _, c := range slices.Backward(all) {
-		fmt.Fprintln(w, progress.Wrap(daemon.Printable(describeCheckpoint(c, time.Now())), "  "))
-	}
-}
-
-func describeCheckpoint(c shoalapi.StackCheckpoint, now time.Time) string {
-	var volumes []string
-	for _, v := range c.Volumes {
-		volumes = append(volumes, fmt.Sprintf("%s (%s)", v.Name, text.Size(v.Size)))
-	}
-
-	line := fmt.Sprintf("Revision %d at %s: %s", c.Revision, deploy.DescribeMoment(c.At, now), text.List(volumes))
-	if c.PrecedesFailure {
-		line += fmt.Sprintf("; from before revision %d failed", c.Before)
-	}
-	if strings.HasPrefix(c.Option, "--before") {
-		line += "; use " + c.Option + " in place of --to"
-	}
-	if !c.EndsAt.IsZero() {
-		line += "; expires in " + strings.ToLower(units.HumanDuration(c.EndsAt.Sub(now)))
-	}
-	return line
 }

@@ -62,29 +62,6 @@ func PrintSummary(ctx context.Context, cli command.Cli, isWanted func(slot strin
 	return t.Flush()
 }
 
-// PrintLastBackups lists the newest backup of each volume of a stack's services, on standard error. It reads no backup
-// repository, which may take minutes.
-func PrintLastBackups(ctx context.Context, cli command.Cli, stack string, services []shoalapi.StackService) {
-	isOfStack := func(slot string) bool {
-		name, _ := splitSlot(slot)
-		return slices.ContainsFunc(services, func(s shoalapi.StackService) bool { return s.Name == name })
-	}
-
-	all, _ := fetchTracked(ctx, cli) // the revisions are of use without this list
-	all = slices.DeleteFunc(all, func(v cluster.VolumeStatus) bool {
-		return v.Backup.Saved.At.IsZero() || !slices.ContainsFunc(v.UsedBy, isOfStack)
-	})
-	if len(all) == 0 {
-		return
-	}
-
-	fmt.Fprintf(cli.Err(), "\nNewest backups, for 'shoal stack restore %s':\n", stack)
-	for _, v := range all {
-		fmt.Fprintf(cli.Err(), "%s at %s; earlier ones: shoal backup ls %s\n",
-			v.Ref, daemon.FormatTime(v.Backup.Saved.At), v.Backup.Place)
-	}
-}
-
 // OnNode is a volume on one node.
 type OnNode struct {
 	Name, Node string
