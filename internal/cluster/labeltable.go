@@ -76,7 +76,7 @@ var volumeLabels = []LabelInfo{
 	{
 		Name:    "shoal.every",
 		Values:  "`1s` to a year",
-		Default: "`5m`",
+		Default: "`5m`, or less with `shoal.recover-after`",
 		Summary: "How often Shoal refreshes the replicas",
 	},
 	{

@@ -66,7 +66,7 @@ type VolumeSettings struct {
 	Backup BackupSettings `json:"Backup,omitzero"`
 }
 
-// CopyInterval returns the time between copies.
+// CopyInterval returns the longest time between copies. Without Every, an automatic failover shortens that.
 func (s VolumeSettings) CopyInterval() time.Duration { return cmp.Or(s.Every, defaultCopyInterval) }
 
 // FreezeLimit returns the longest that containers may stand still for a copy.

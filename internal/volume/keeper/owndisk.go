@@ -40,7 +40,7 @@ func (k *Keeper) judgeOwnDisk(o orders) (isUsed bool, _ error) {
 	}
 	if disk.IsInsideData {
 		return false, fmt.Errorf("volume %s has a mount inside its data (%s), which Shoal can neither copy nor replace: "+
-			"unmount it, and try again", o.Name, disk.Path)
+			"unmount it, and try again. Keep its files, because the data that is then set aside lacks them", o.Name, disk.Path)
 	}
 
 	// A link to a disk that has died must not block a restore.
