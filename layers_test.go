@@ -220,7 +220,8 @@ var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "int
 	"internal/lib/logquery", "internal/cluster/httproute", "internal/cluster/httproute/labels", "internal/edge/routes",
 	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
 	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy",
-	"internal/monitor/status", "internal/control/drill", "internal/control/depends", "internal/control/transition"}
+	"internal/monitor/status", "internal/control/drill", "internal/control/depends", "internal/control/transition",
+	"internal/control/dataverdict"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

@@ -209,7 +209,7 @@ func (d deployment) judge(limits []*deployLimit) (mutantVerdict, []string) {
 }
 
 func (d deployment) leavesRollbackToUser() bool {
-	return strings.Contains(d.message, "anyway: shoal stack rollback")
+	return strings.Contains(d.message, "Or fix the cause")
 }
 
 // hasReplacedData reports whether the deploy has replaced a task with a volume.

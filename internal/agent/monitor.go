@@ -124,7 +124,7 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 	r := m.runner
 	isStarting := cluster.StateBefore(r.state(), swarm.TaskStateRunning)
 	t = r.readSockets(t, m.info)
-	m.watchForListener(t)
+	m.watchForRollback(t)
 
 	// Most programs are about to listen at this point, and should not get a connection that nobody has asked for.
 	lacksPort := t.CheckPorts(awaitedPorts(t)) != nil || checkExpectedPorts(t) != nil

@@ -14,7 +14,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/lib/changedfiles"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -51,7 +50,7 @@ type runner struct {
 
 	// These two are used by the goroutine of run while no monitor runs, and otherwise by the monitor.
 	socketHistory socketHistory
-	volumeMarks   map[string]*changedfiles.Mark // by the mount's target
+	watchedMounts map[string]*watchedMount // by the mount's target
 
 	hasStarted atomic.Bool   // this daemon has seen its container run
 	stopped    chan struct{} // closed once the task has ended and its container has exited

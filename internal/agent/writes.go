@@ -14,25 +14,40 @@ import (
 	"shoal.dev/shoal/internal/lib/changedfiles"
 )
 
-// A failed release goes back only if its tasks have left the data as the old program knows it. This file finds out
-// whether they have. Whatever it cannot prove counts as changed. See ADR 115.
+// What becomes of a failed release depends on what its tasks have done to the data. This file gathers that evidence.
+// Whatever it cannot prove counts as changed. See ADR 115 and ADR 139.
 
-// scanTimeout bounds the scan of all volumes of a task. The report of a crash waits for it.
-const scanTimeout = 10 * time.Second
+const (
+	// scanTimeout bounds the scan of all volumes of a task. The report of a crash waits for it.
+	scanTimeout = 10 * time.Second
+	// listingTimeout bounds the listing of those volumes. The task's start waits for it.
+	listingTimeout = time.Second
+)
 
-// errNotLocal is the error of a mount that is no folder of the engine's own: a host folder or a network share.
-var errNotLocal = errors.New("not a local volume")
+// errNotLocal is the error of a mount whose files may be on another machine.
+var errNotLocal = errors.New("not a local volume or folder")
+
+// watchedMount is the state of a writable mount just before the container's start.
+type watchedMount struct {
+	mark *changedfiles.Mark
+	// listing is nil if the managers have no use for it, or if the mount has too many files.
+	listing *changedfiles.Listing
+}
+
+// mayGoBack reports whether the task is a replica with data whose writes may decide about a rollback.
+func mayGoBack(t *cluster.Task) bool {
+	return t.Readiness != nil && t.Readiness.ReportsWrites && !t.IsSide() && cluster.WritesData(&t.Spec)
+}
 
 // announceStart lets the node copy the volumes as the old program has left them.
 func (r *runner) announceStart(ctx context.Context) {
-	t := r.currentTask()
-	if r.agent.cfg.Volumes != nil && t.Readiness != nil && t.Readiness.ReportsWrites {
+	if t := r.currentTask(); r.agent.cfg.Volumes != nil && mayGoBack(t) {
 		r.agent.cfg.Volumes.AnnounceStart(ctx, t, r.containerID)
 	}
 }
 
-// markVolumes notes the present moment in each volume to which the container can write. It precedes the start, when
-// the slot's previous task has stopped.
+// markVolumes notes the present moment in each volume and host folder to which the container can write. It precedes the
+// start, when the slot's previous task has stopped.
 func (r *runner) markVolumes(ctx context.Context) {
 	t := r.currentTask()
 	mounts := listDataMounts(t)
@@ -45,14 +60,22 @@ func (r *runner) markVolumes(ctx context.Context) {
 		return
 	}
 
-	r.volumeMarks = map[string]*changedfiles.Mark{}
+	listingCtx, cancel := context.WithTimeout(ctx, listingTimeout)
+	defer cancel()
+
+	r.watchedMounts = map[string]*watchedMount{}
 	for _, m := range mounts {
-		mark, err := r.markVolume(ctx, info, m.Target)
+		watched := &watchedMount{}
+		watched.mark, err = r.markVolume(ctx, info, m.Target)
 		if err != nil {
 			r.log.Debug("cannot watch a mount for changes", "target", m.Target, "error", err)
 			continue
 		}
-		r.volumeMarks[m.Target] = mark
+
+		r.watchedMounts[m.Target] = watched
+		if mayGoBack(t) {
+			watched.listing, _ = watched.mark.List(listingCtx) // without it, appended text counts like any change
+		}
 	}
 }
 
@@ -62,9 +85,12 @@ func (r *runner) markVolume(
 	target string,
 ) (*changedfiles.Mark, error) {
 	i := slices.IndexFunc(info.Mounts, func(m container.MountPoint) bool {
-		return m.Type == mount.TypeVolume && path.Clean(m.Destination) == path.Clean(target)
+		return path.Clean(m.Destination) == path.Clean(target)
 	})
-	if i < 0 {
+	switch {
+	case i >= 0 && info.Mounts[i].Type == mount.TypeBind:
+		return changedfiles.NewMark(info.Mounts[i].Source)
+	case i < 0, info.Mounts[i].Type != mount.TypeVolume:
 		return nil, errNotLocal
 	}
 
@@ -100,38 +126,66 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 	writes := &cluster.Writes{}
 	var writtenTargets []string
 	for _, m := range listDataMounts(r.currentTask()) {
-		mark := r.volumeMarks[m.Target]
-		if mark == nil { // also if an earlier daemon has started the container
+		if r.scanMount(ctx, m, writes) {
 			writes.Volumes, writtenTargets = append(writes.Volumes, m.Source), append(writtenTargets, path.Clean(m.Target))
-			continue
-		}
-
-		files, err := mark.Find(ctx, cluster.MaxChangedFiles)
-		if err != nil {
-			r.log.Info("cannot scan a volume for changes", "volume", m.Source, "error", err)
-		}
-		if err != nil || len(files) > 0 {
-			writes.Volumes, writtenTargets = append(writes.Volumes, m.Source), append(writtenTargets, path.Clean(m.Target))
-		}
-
-		for _, file := range files[:min(len(files), cluster.MaxChangedFiles-len(writes.Files))] {
-			writes.Files = append(writes.Files, cluster.AlertText(path.Join(m.Target, file)))
 		}
 	}
+
+	contacts, err := r.agent.cfg.Engine.Contacts(ctx, r.containerID)
+	if err != nil {
+		return writes
+	}
+
+	writes.HasConnected = contacts.Opened > 0 || r.mayReachUnixSocket(ctx, writtenTargets)
+	writes.HasNotConnected = !writes.HasConnected
 
 	// Only the daemon that has started the container has seen all commands in it.
-	if contacts, err := r.agent.cfg.Engine.Contacts(ctx, r.containerID); err == nil && r.volumeMarks != nil {
-		writes.HasConnected = contacts.Opened > 0 || r.mayReachUnixSocket(ctx, writtenTargets)
-		mayHaveWorked := writes.HasConnected && r.socketHistory.mayHaveListened
-		writes.IsUnvisited = contacts.Accepted == 0 && !contacts.WasEntered && !mayHaveWorked
-	}
+	mayBeEntered := contacts.WasEntered || r.watchedMounts == nil
+	mayHaveWorked := writes.HasConnected && r.socketHistory.mayHaveListened
+	writes.IsUnvisited = contacts.Accepted == 0 && !mayBeEntered && !mayHaveWorked
 	return writes
 }
 
-// watchForListener checks often while a rollback may depend on whether the task has listened. The kernel keeps no trace
-// of a listener, so a worker that crashes between two checks would pass for one that has never got that far.
-func (m *monitor) watchForListener(t *cluster.Task) {
-	if t.Readiness != nil && t.Readiness.ReportsWrites && !m.runner.socketHistory.mayHaveListened {
+// scanMount reports whether something in a mount may have changed, and adds what it knows of that to writes.
+func (r *runner) scanMount(ctx context.Context, m mount.Mount, writes *cluster.Writes) bool {
+	watched := r.watchedMounts[m.Target]
+	if watched == nil { // also if an earlier daemon has started the container
+		return true
+	}
+
+	files, err := watched.mark.Find(ctx, cluster.MaxChangedFiles)
+	if err != nil {
+		r.log.Info("cannot scan a volume for changes", "volume", m.Source, "error", err)
+	}
+
+	var paths []string
+	for _, file := range files {
+		paths = append(paths, cluster.AlertText(path.Join(m.Target, file)))
+	}
+
+	// The changes that keep a release from going back come first, since only a few files are named.
+	if len(files) > 0 && watched.listing != nil && watched.listing.CheckOnlyAppended(ctx) == nil {
+		writes.Appended, paths = append(writes.Appended, m.Source), slices.Concat(writes.Files, paths)
+	} else {
+		paths = append(paths, writes.Files...)
+	}
+
+	writes.Files = paths[:min(len(paths), cluster.MaxChangedFiles)]
+	return err != nil || len(files) > 0
+}
+
+// watchForRollback keeps the evidence that only a rollback needs, and frees it once the revision is live.
+func (m *monitor) watchForRollback(t *cluster.Task) {
+	if !mayGoBack(t) {
+		for _, watched := range m.runner.watchedMounts {
+			watched.listing = nil
+		}
+		return
+	}
+
+	// The kernel keeps no trace of a listener, so a worker that crashes between two checks would pass for one that has
+	// never got that far.
+	if !m.runner.socketHistory.mayHaveListened {
 		m.checkAgainIn(max(maxListenBackoff, time.Since(m.startedAt)/50))
 	}
 }
@@ -149,8 +203,13 @@ func (r *runner) reportFinalWrites(ctx context.Context, hasExited bool) {
 		return
 	}
 
+	// A migration that has succeeded counts as a change of the data, so its deploy need not wait for a scan.
+	if t := r.currentTask(); (t.IsSide() || t.JobIteration != nil) && hasExited && info.State.ExitCode == 0 {
+		return
+	}
+
 	// A container that was only created has written nothing.
-	writes := &cluster.Writes{IsUnvisited: true}
+	writes := &cluster.Writes{IsUnvisited: true, HasNotConnected: true}
 	if info.State.Status != container.StateCreated {
 		writes = r.scanVolumes(ctx)
 	}

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/changedfiles"
 )
 
 // connectedEngine has containers that have opened a connection.
@@ -121,6 +122,9 @@ func TestAMountedUnixSocketCountsAsAConnection(t *testing.T) {
 			f.startAgent()
 			f.createTasks(task)
 			f.waitForState("a", swarm.TaskStateRunning)
+			if err := os.WriteFile(filepath.Join(dir, "run/redis/redis.pid"), []byte("1"), 0o600); err != nil {
+				t.Fatal(err)
+			}
 
 			f.eng.exit(containerName("a"), container.State{ExitCode: 1})
 			f.waitForState("a", swarm.TaskStateFailed)
@@ -128,5 +132,63 @@ func TestAMountedUnixSocketCountsAsAConnection(t *testing.T) {
 				t.Errorf("with a mount of %s: got %+v, want HasConnected to be %t, and IsUnvisited not", c.name, got, c.want)
 			}
 		})
+	}
+}
+
+func TestAHostFolderIsScannedLikeAVolume(t *testing.T) {
+	for _, c := range []struct {
+		name, content         string
+		isChanged, isAppended bool
+	}{
+		{"nothing", "", false, false},
+		{"a line more", "starting\nerror\n", true, true},
+		{"another line", "upgraded\n", true, false},
+	} {
+		log := filepath.Join(t.TempDir(), "app.log")
+		if err := os.WriteFile(log, []byte("starting\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		awaitNextFileTime(t, filepath.Dir(log))
+
+		synctest.Test(t, func(t *testing.T) {
+			f, task := newReleaseFixture(t)
+			task.Spec.ContainerSpec.Mounts[0] = mount.Mount{Type: mount.TypeBind, Source: "/srv", Target: "/data"}
+			point := container.MountPoint{Type: mount.TypeBind, Source: filepath.Dir(log), Destination: "/data"}
+			f.customEngine = mountingEngine{f.eng, point}
+			f.startAgent()
+			f.createTasks(task)
+			f.waitForState("a", swarm.TaskStateRunning)
+
+			if c.isChanged {
+				if err := os.WriteFile(log, []byte(c.content), 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			f.eng.exit(containerName("a"), container.State{ExitCode: 1})
+			f.waitForState("a", swarm.TaskStateFailed)
+
+			got := f.task("a").Writes()
+			if got == nil || (len(got.Volumes) > 0) != c.isChanged || (len(got.Appended) > 0) != c.isAppended {
+				t.Errorf("after writing %s: got %+v, want a change: %t, an append: %t", c.name, got, c.isChanged, c.isAppended)
+			}
+		})
+	}
+}
+
+// awaitNextFileTime waits until the coarse clock of the folder's file system has passed the times of its files.
+func awaitNextFileTime(t *testing.T, dir string) {
+	for {
+		mark, err := changedfiles.NewMark(dir)
+		if err != nil {
+			t.Skip(err)
+		}
+
+		changed, err := mark.Find(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(changed) == 0 {
+			return
+		}
 	}
 }

@@ -144,7 +144,7 @@ func (b *Behavior) describeFields() []BehaviorInfo {
 		{&b.RollsBackByDefault, BehaviorVersion,
 			"Shoal [rolls a failed deploy back](../guides/failed-deploys.md)."},
 		{&b.KeepsNewProgramOnItsData, BehaviorVersion,
-			"An automatic rollback keeps a new image that may have changed the files in a volume."},
+			"An automatic rollback keeps new code that may have changed the files in a volume."},
 		{&b.TakesCheckpoints, BehaviorVersion,
 			"A deploy takes a [checkpoint](../guides/undo-a-release.md) of volumes without a label if that is cheap."},
 		{&b.ChoosesUpdateOrder, BehaviorVersion,

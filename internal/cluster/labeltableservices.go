@@ -149,12 +149,19 @@ var taskLabels = []LabelInfo{
 			"can run on any node",
 	},
 	{
+		Name:    LabelCompatible,
+		Choices: trueOrFalse,
+		Default: "`false`",
+		Summary: "`true` says that each version can read the files of the others, so a [failed " +
+			"release](../guides/failed-deploys.md) goes back whatever it has written",
+	},
+	{
 		Name:    "shoal.data.overlap",
 		Choices: trueOrFalse,
 		Default: "`false`",
 		Summary: "`true` lets two tasks [write to one volume](../guides/rolling-updates.md#services-with-volumes) " +
-			"in a `start-first` update, allows [automatic rollback](../guides/failed-deploys.md) from a new image, " +
-			"and turns off the warnings about several writers",
+			"at once, which destroys a database. It makes a routed service `start-first`, and implies " +
+			"`shoal.data.compatible`",
 	},
 	{
 		Name:    "shoal.rebalance",

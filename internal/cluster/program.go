@@ -48,6 +48,30 @@ func CompareProgram(before, after *swarm.TaskSpec, singleFiles ...string) Progra
 	return SameProgram
 }
 
+// CompareProgramOf is [CompareProgram] for one of the stack's services, with the single files that the stack's rollout
+// knows of. s may be nil.
+func (s *Stack) CompareProgramOf(serviceID string, before, after *swarm.TaskSpec) ProgramChange {
+	var singleFiles []string
+	if s != nil && s.Rollout != nil {
+		for _, c := range s.Rollout.Changes {
+			if c.ID == serviceID {
+				singleFiles = c.SingleFiles
+			}
+		}
+	}
+	return CompareProgram(before, after, singleFiles...)
+}
+
+// CodeOf returns a text that identifies a service's image together with the files that it mounts from the project.
+func CodeOf(spec *swarm.ServiceSpec) string {
+	code := ImageOf(spec)
+	mounted := mapMountedImages(cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}))
+	for _, target := range slices.Sorted(maps.Keys(mounted)) {
+		code += " " + target + "=" + mounted[target]
+	}
+	return code
+}
+
 // mapMountedImages returns the images that a container mounts, by target. The files of a ./ mount reach a task that way.
 func mapMountedImages(c *swarm.ContainerSpec) map[string]string {
 	images := map[string]string{}

@@ -317,8 +317,3 @@ func (t *Task) MeshAddr() netip.Addr {
 	}
 	return netip.Addr{}
 }
-
-// ChangesImage reports whether the service's image differs from that of its previous spec.
-func (s *Service) ChangesImage() bool {
-	return s.PreviousSpec != nil && !sameImage(ImageOf(s.PreviousSpec), ImageOf(&s.Spec))
-}

@@ -18,8 +18,12 @@ const (
 	LabelReadyPort = "shoal.ready.port"
 	// LabelReadyTimeout is how long a task may take from its start until it is ready.
 	LabelReadyTimeout = "shoal.ready.timeout"
-	// LabelOverlap, if true, lets several tasks and versions of a service write to one volume at once.
+	// LabelOverlap, if true, lets several tasks and versions of a service write to one volume at once. That implies
+	// [LabelCompatible].
 	LabelOverlap = "shoal.data.overlap"
+	// LabelCompatible, if true, says that each version of a service can read the files that another has left. A failed
+	// release then goes back whatever it has written.
+	LabelCompatible = "shoal.data.compatible"
 )
 
 const (
@@ -71,14 +75,15 @@ func AllowsOverlap(spec *swarm.ServiceSpec) bool {
 // DefaultsToStartFirst reports whether a service that sets no update order starts a new task before it stops the old
 // task, given room for both. That requires a route, and nothing that only one task can have at a time.
 func DefaultsToStartFirst(spec *swarm.ServiceSpec) bool {
-	isExclusive := ownsData(spec) || len(HostPorts(spec.EndpointSpec)) > 0 || HasFixedAddress(&spec.TaskTemplate)
+	isOnlyWriter := WritesData(&spec.TaskTemplate) && !AllowsOverlap(spec)
+	isExclusive := isOnlyWriter || len(HostPorts(spec.EndpointSpec)) > 0 || HasFixedAddress(&spec.TaskTemplate)
 	return BehaviorOf(spec.Labels).ChoosesUpdateOrder && labels.WantEdge(spec.Labels) && !isExclusive
 }
 
-// MayHaveUpgradedData reports whether a task of the spec after may leave files that the program of the spec before
-// cannot read. Once such a task has started, only the user can decide to go back. before may be nil.
-func MayHaveUpgradedData(before, after *swarm.ServiceSpec) bool {
-	return ownsData(after) && (before == nil || !sameImage(ImageOf(before), ImageOf(after)))
+// HasCompatibleData reports whether a service's labels say that its versions can read each other's files.
+func HasCompatibleData(spec *swarm.ServiceSpec) bool {
+	isCompatible, _ := strconv.ParseBool(spec.Labels[LabelCompatible]) // validated with the spec
+	return isCompatible || AllowsOverlap(spec)
 }
 
 // sameImage reports whether two references name the same image. Two tags with one digest do.
@@ -88,10 +93,9 @@ func sameImage(a, b string) bool {
 	return a == b || (digestA != "" && digestA == digestB)
 }
 
-// ownsData reports whether a service writes to files that outlast its tasks, and that two versions may not share.
-func ownsData(spec *swarm.ServiceSpec) bool {
-	c := spec.TaskTemplate.ContainerSpec
-	return c != nil && !AllowsOverlap(spec) && slices.ContainsFunc(c.Mounts, HoldsData)
+// WritesData reports whether the tasks of a template can write to files that outlast them.
+func WritesData(template *swarm.TaskSpec) bool {
+	return template.ContainerSpec != nil && slices.ContainsFunc(template.ContainerSpec.Mounts, HoldsData)
 }
 
 // HoldsData reports whether a mount is writable, and its files outlast the task.

@@ -184,6 +184,13 @@ type Outcome struct {
 	// SetAside names the data that unvisited tasks had changed, and that the rollback has replaced with start copies. It
 	// is a hint of [Level7].
 	SetAside []string `json:",omitempty"`
+	// LeftFiles holds some of the files whose changes have stayed although their services went back. HasOnlyAppended
+	// means that all those changes are appended text. Both are hints of [Level8].
+	LeftFiles       []string `json:",omitempty"`
+	HasOnlyAppended bool     `json:",omitempty"`
+	// Connected names the services whose new tasks or hooks had opened a connection when it failed, in a stack where
+	// that may have reached data. It is a hint of [Level8].
+	Connected []string `json:",omitempty"`
 	// LeftDataAlone means that it has failed, and that its tasks and hooks are known to have left nothing in a volume, and
 	// not to have connected to a service that has one. It is a hint of [Level8].
 	LeftDataAlone bool `json:",omitempty"`
@@ -220,6 +227,9 @@ type Rollout struct {
 	IsStaged bool `json:",omitempty"`
 	// IsRollback means that no step runs and no canary.
 	IsRollback bool `json:",omitempty"`
+	// FollowsUnsafeAttempt means that an earlier rollout of the same revision has not [Outcome.LeftDataAlone]. It is a
+	// hint of [Level8].
+	FollowsUnsafeAttempt bool `json:",omitempty"`
 	// FollowsTags means that checks of tags have begun it.
 	FollowsTags bool `json:",omitempty"`
 
@@ -306,6 +316,9 @@ type ServiceChange struct {
 	Before *swarm.ServiceSpec `json:",omitempty"`
 	// Login is an X-Registry-Auth header. The API never shows it.
 	Login string `json:",omitempty"`
+	// SingleFiles has the targets of those mounts of the project's files that are one file; see [CompareProgram]. It is a
+	// hint of [Level8].
+	SingleFiles []string `json:",omitempty"`
 	// Returns means that a removed service is created again if the revision fails.
 	Returns bool `json:",omitempty"`
 	// Repeats means that the service is updated even if it has the spec: a job runs, or a paused update resumes.

@@ -26,6 +26,9 @@ func (c *Control) FinishUpgrade(ctx context.Context) error {
 	return m.Update(ctx, func(tx *store.Tx) error { return tx.RequireLevel(cluster.Level, "finishing the upgrade") })
 }
 
+// dataFlagLabels are the labels that say, by true or false, how a service's tasks can share their files.
+var dataFlagLabels = []string{cluster.LabelOverlap, cluster.LabelCompatible}
+
 // applyDataPolicy validates what the service says about its volumes, and sets its DefaultData. A new service follows
 // its data if the swarm's level allows; an older one only once its user asks for that or for a volume setting.
 func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
@@ -33,9 +36,10 @@ func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 		return err
 	}
 
-	if v, ok := s.Spec.Labels[cluster.LabelOverlap]; ok {
-		if _, err := strconv.ParseBool(v); err != nil {
-			return invalidArgument("invalid value %q of label %s: must be true or false", v, cluster.LabelOverlap)
+	for _, label := range dataFlagLabels {
+		value, isSet := s.Spec.Labels[label]
+		if _, err := strconv.ParseBool(value); isSet && err != nil {
+			return invalidArgument("invalid value %q of label %s: must be true or false", value, label)
 		}
 	}
 

@@ -153,11 +153,13 @@ func idleAttachments(networks []swarm.NetworkAttachmentConfig) (idle []idleSetti
 	return idle
 }
 
-func idleDataLabels(spec *swarm.ServiceSpec) []idleSetting {
-	if _, ok := spec.Labels[cluster.LabelOverlap]; ok && len(spec.TaskTemplate.ContainerSpec.Mounts) == 0 {
-		return []idleSetting{{"label " + cluster.LabelOverlap, "it mounts nothing"}}
+func idleDataLabels(spec *swarm.ServiceSpec) (idle []idleSetting) {
+	for _, label := range dataFlagLabels {
+		if _, ok := spec.Labels[label]; ok && len(spec.TaskTemplate.ContainerSpec.Mounts) == 0 {
+			idle = append(idle, idleSetting{"label " + label, "it mounts nothing"})
+		}
 	}
-	return nil
+	return idle
 }
 
 // idlePortLabels returns the labels about connections to a service that gets none of that kind.

@@ -80,6 +80,10 @@ func riskWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []str
 	}
 
 	risks := slices.Concat(homes.OrderRisks(snap, s), homes.ScalingRisks(snap, s, before))
+	if old == nil || !cluster.AllowsOverlap(&old.Spec) || !cluster.SameTemplate(&old.Spec, &s.Spec) {
+		risks = append(risks, homes.OverlapRisks(s)...)
+	}
+
 	sharesFiles := false
 	if cluster.BehaviorOf(s.Spec.Labels).SharesVolumes && homes.HasVolumes(&s.Spec.TaskTemplate) {
 		// Replicas can also begin to share without scaling, as when they get a volume.

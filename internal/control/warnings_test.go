@@ -36,6 +36,10 @@ func TestRisksToDataGetAWarning(t *testing.T) {
 		"db is updated stop-first, not start-first": func(s *swarm.ServiceSpec) {
 			s.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 		},
+		"two tasks of db write to data at once": func(s *swarm.ServiceSpec) {
+			s.Labels[cluster.LabelOverlap] = "true"
+			s.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
+		},
 		"autoscaling db starts tasks with an empty volume": func(s *swarm.ServiceSpec) {
 			s.Labels[cluster.LabelScaleMax], s.Labels["shoal.autoscale.cpu"] = "3", "50"
 			s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e9}}

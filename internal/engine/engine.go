@@ -46,7 +46,7 @@ type Engine interface {
 	Measure(ctx context.Context, name string) (usage.Counters, error)
 	// Activity returns what a container's own processes have done. It returns Conflict unless the container runs.
 	Activity(ctx context.Context, name string) (Activity, error)
-	// Contacts returns who has dealt with a container that has a volume, also after its exit. It returns an error if the
+	// Contacts returns who has dealt with a container, also after its exit. It returns an error if the
 	// engine may have missed a connection. It knows nothing of the commands that an earlier daemon has run.
 	Contacts(ctx context.Context, name string) (Contacts, error)
 }

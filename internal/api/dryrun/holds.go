@@ -39,8 +39,7 @@ func describeHold(after *store.Snapshot, id string) (notes []string) {
 
 	next := homes.NextTask(svc, 1)
 	if names := homes.Contested(after, svc, next, next); len(names) > 0 && len(steps) > 0 && svc.PreviousSpec != nil {
-		notes = append(notes, "the task with "+homes.NameVolumes(names)+" stops meanwhile; if both may write there "+
-			"at once, set shoal.data.overlap=true under deploy.labels")
+		notes = append(notes, "the task with "+homes.NameVolumes(names)+" stops meanwhile; see 'shoal docs migrations'")
 	}
 	return notes
 }

@@ -33,6 +33,5 @@ func describeUpdateOrder(after *store.Snapshot, change shoalapi.DryRunChange) []
 	}
 
 	return []string{"updates are stop-first, because of the image's VOLUME or the anonymous volume at " +
-		text.List(paths) + "; if two tasks may write there at once, set " + cluster.LabelOverlap +
-		"=true under deploy.labels"}
+		text.List(paths) + "; see 'shoal docs rolling-updates'"}
 }

@@ -94,6 +94,9 @@ type SubmittedService struct {
 	// HasLiveImage means that the file's image is unchanged, so Spec has that of the service, for its digest. In the mode
 	// compose, the swarm takes the live revision's image instead if the service's was changed by hand.
 	HasLiveImage bool `json:",omitempty"`
+	// SingleFiles has the targets of those mounts of the project's files that are one file. A change there counts as a
+	// new setting, and a change in a folder as new code.
+	SingleFiles []string `json:",omitempty"`
 }
 
 // Rollback makes a new revision of an earlier one.

@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -41,13 +42,24 @@ func readinessInputsOf(snap *store.Snapshot) readinessInputs {
 // readinessOf returns what the task's node must know to judge whether it is ready, or nil if there is nothing.
 func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	isReplica := !t.IsSide() && t.JobIteration == nil
-	if !isReplica || !v.readinessInputs.storesDiagnosis {
+	mayMigrate := t.IsStep() || (!t.IsSide() && t.JobIteration != nil)
+	if (!isReplica && !mayMigrate) || !v.readinessInputs.storesDiagnosis {
 		return nil
 	}
 
 	svc, ok := store.Get[*cluster.Service](v.snap, t.ServiceID)
 	if !ok {
 		return nil
+	}
+
+	stack := v.snap.StackOf(svc)
+	needsEvidence := v.readinessInputs.storesStartup && dataverdict.NeedsEvidence(stack, svc, t)
+	if mayMigrate {
+		// An older node would take a hook for the first task of its service's start copy.
+		if node, ok := v.snap.Node(t.NodeID); !needsEvidence || !ok || node.FeatureLevel() < cluster.Level8 {
+			return nil
+		}
+		return &cluster.Readiness{ReportsWrites: true}
 	}
 
 	spec := specToServe(v.snap, svc, t)
@@ -58,8 +70,7 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	}
 
 	readiness := cached.(*cluster.Readiness)
-	stack := v.snap.StackOf(svc)
-	if v.readinessInputs.storesStartup && mayGoBack(stack, svc, t) {
+	if needsEvidence {
 		readiness = new(*cmp.Or(readiness, &cluster.Readiness{}))
 		readiness.ReportsWrites = true
 
@@ -67,21 +78,6 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 		readiness.ScansNow = check != nil && slices.Contains(check.Services, svc.ID)
 	}
 	return readiness
-}
-
-// mayGoBack reports whether a task runs a new image on its service's data, in a revision that has not gone live. Its
-// writes then decide whether the earlier image may return. stack may be nil.
-func mayGoBack(stack *cluster.Stack, svc *cluster.Service, t *cluster.Task) bool {
-	if stack == nil || stack.Rollout == nil || !cluster.BehaviorOf(t.Labels).KeepsNewProgramOnItsData {
-		return false
-	}
-
-	ran := svc.Spec
-	ran.TaskTemplate = t.Spec
-	return slices.ContainsFunc(stack.Rollout.Changes, func(c *cluster.ServiceChange) bool {
-		hasBegun := c.Progress != cluster.ChangeWaits || c.Before != nil
-		return c.ID == svc.ID && hasBegun && cluster.MayHaveUpgradedData(c.Before, &ran)
-	})
 }
 
 // specToServe returns the spec whose routes and ports a task must serve. That is its service's, unless a rollout has
@@ -209,11 +205,11 @@ func setDiagnosis(t *cluster.Task, st *protocol.TaskStatus) {
 	}
 }
 
-// setStartup copies what a report says about the task's start and its writes, within their size limits. isStored is
-// false while a manager would drop those fields.
-func setStartup(t *cluster.Task, st *protocol.TaskStatus, isStored bool) {
+// setStartup copies what a report says about the task's start and its writes, within their size limits. keepsLevel7
+// and keepsLevel8 are false while a manager would drop the fields of that level.
+func setStartup(t *cluster.Task, st *protocol.TaskStatus, keepsLevel7, keepsLevel8 bool) {
 	t.Startup, t.Notes = cluster.Startup{}, nil
-	if !isStored {
+	if !keepsLevel7 {
 		if t.Sockets != nil {
 			t.Sockets.IPv6Only = nil
 		}
@@ -224,26 +220,31 @@ func setStartup(t *cluster.Task, st *protocol.TaskStatus, isStored bool) {
 	for _, warning := range st.Warnings[:min(len(st.Warnings), maxWarnings)] {
 		warnings = append(warnings, cluster.AlertText(warning))
 	}
-	t.Startup, t.Notes = st.Startup, cluster.NewTaskNotes(limitWrites(st.Writes), warnings)
+	t.Startup, t.Notes = st.Startup, cluster.NewTaskNotes(limitWrites(st.Writes, keepsLevel8), warnings)
 }
 
 // limitWrites returns a copy of a node's scan, or nil if it is too large. Without one, the volumes count as changed.
-func limitWrites(w *cluster.Writes) *cluster.Writes {
+func limitWrites(w *cluster.Writes, keepsLevel8 bool) *cluster.Writes {
 	if w == nil || len(w.Volumes) > maxScannedVolumes {
 		return nil
 	}
 
 	limited := &cluster.Writes{
-		IsFinal:      w.IsFinal,
-		IsUnvisited:  w.IsUnvisited,
-		HasConnected: w.HasConnected,
-		HasExited:    w.HasExited,
+		HasNotConnected: w.HasNotConnected && keepsLevel8,
+		IsFinal:         w.IsFinal,
+		IsUnvisited:     w.IsUnvisited,
+		HasConnected:    w.HasConnected,
+		HasExited:       w.HasExited,
 	}
 	for _, source := range w.Volumes {
 		if len(source) > maxSourceLength {
 			return nil
 		}
+
 		limited.Volumes = append(limited.Volumes, source)
+		if keepsLevel8 && slices.Contains(w.Appended, source) {
+			limited.Appended = append(limited.Appended, source)
+		}
 	}
 	for _, file := range w.Files[:min(len(w.Files), cluster.MaxChangedFiles)] {
 		limited.Files = append(limited.Files, cluster.AlertText(file))

@@ -301,6 +301,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 	keepsHints := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level5) })
 	keepsDiagnosis := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level6) })
 	keepsLevel7 := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level7) })
+	keepsLevel8 := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level8) })
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
@@ -344,7 +345,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 			}
 			if keepsDiagnosis() {
 				setDiagnosis(t, &st)
-				setStartup(t, &st, keepsLevel7())
+				setStartup(t, &st, keepsLevel7(), keepsLevel8())
 			}
 		}
 

@@ -68,7 +68,7 @@ var allowedLabels = []string{
 	"shoal.alert", "shoal.depends-on", "shoal.edge", "shoal.http", "shoal.keeps", "shoal.logs.keep", "shoal.rebalance",
 	"shoal.stack.revision", "shoal.sticky", "shoal.data", "shoal.copies", "shoal.every", "shoal.recover-after",
 	"shoal.pre-start", "shoal.post-start", "shoal.pre-stop", "shoal.owner", cluster.LabelFill, "shoal.http.log",
-	"shoal.data.overlap", "shoal.http.raw-path", "shoal.reading", cluster.LabelMode,
+	"shoal.data.overlap", cluster.LabelCompatible, "shoal.http.raw-path", "shoal.reading", cluster.LabelMode,
 	"shoal.corrections", "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
 	cluster.LabelTogether, cluster.LabelVolumesFrom, cluster.LabelContainerName,

@@ -37,13 +37,13 @@ type View struct {
 
 	snap     *store.Snapshot
 	now      time.Time
+	stack    *cluster.Stack
 	rollout  *cluster.Rollout
 	changes  map[string]*cluster.ServiceChange
 	services map[string]*cluster.Service
 	verdicts map[string]status.Verdict
 	// hasFallback means that a revision of the stack has been live, so there is something to go back to.
 	hasFallback bool
-	isProtected bool
 	// isDormant means that a service is asleep, or on its way there or back.
 	isDormant bool
 }
@@ -53,6 +53,7 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	v := &View{
 		snap:     snap,
 		now:      now,
+		stack:    stack,
 		rollout:  stack.Rollout,
 		changes:  map[string]*cluster.ServiceChange{},
 		services: map[string]*cluster.Service{},
@@ -65,7 +66,6 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 		v.changes[c.Name] = c
 	}
 	v.hasFallback = slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool { return o.WasLive })
-	v.isProtected = stack.IsProtected
 
 	patience := status.Patience{Since: now.Add(-status.RecentTime), Exits: status.DeployExits}
 	if stack.IsRollingOut() {

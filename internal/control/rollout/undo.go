@@ -1,12 +1,15 @@
 package rollout
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -18,9 +21,32 @@ type UndoPlan struct {
 	Stayed []string
 	// ChangedFiles holds some of the files that those services have changed.
 	ChangedFiles []string
+	// Obstacles explains why the data of those services cannot go back by itself, where the cause is on their node.
+	Obstacles []string
+	// SetAside names the data that start copies have replaced.
+	SetAside []string
 	// KeptRestrictions describes the restrictions of the failed revision that stay in force, such as "egress list of
 	// shop_web".
 	KeptRestrictions []string
+
+	// undecided names the services about which a [cluster.WriteCheck] may learn more.
+	undecided []string
+}
+
+// addVerdict notes the verdict on a service's data, and reports whether the service stays.
+func (p *UndoPlan) addVerdict(name string, verdict dataverdict.Verdict) bool {
+	if verdict.IsOpen {
+		p.undecided = append(p.undecided, name)
+	}
+	if !verdict.KeepsNewProgram {
+		return false
+	}
+
+	p.Stayed, p.ChangedFiles = append(p.Stayed, name), append(p.ChangedFiles, verdict.Files...)
+	if verdict.Obstacle != "" {
+		p.Obstacles = append(p.Obstacles, verdict.Obstacle)
+	}
+	return true
 }
 
 // Undo returns the changes that follow a failure. Pruned services return, and those that took their volumes or ports
@@ -36,9 +62,11 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 	})
 
 	changes := v.listChangesToUndo(pruned)
-	heirs := v.listUpgradingHeirs(changes, pruned)
+	heirs := v.judgeHeirs(changes, pruned)
 	pruned = slices.DeleteFunc(pruned, func(p *cluster.ServiceChange) bool {
-		return slices.ContainsFunc(heirs, func(c *cluster.ServiceChange) bool { return v.isInTheWay(c, p) })
+		return slices.ContainsFunc(changes, func(c *cluster.ServiceChange) bool {
+			return heirs[c].KeepsNewProgram && v.isInTheWay(c, p)
+		})
 	})
 
 	for _, c := range changes {
@@ -47,10 +75,13 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			continue
 		}
 
-		way := v.newReturn(c, c.Before)
+		for _, volume := range dataverdict.ListReturnedVolumes(v.snap, v.stack, s) {
+			plan.SetAside = append(plan.SetAside, fmt.Sprintf("%s@%d", volume.Name, volume.Epoch-1))
+		}
+
+		way := transition.Return{Cause: transition.FailedRevision, To: cluster.CloneSpec(c.Before), Change: c}
 		switch {
-		case slices.Contains(heirs, c):
-			plan.Stayed = append(plan.Stayed, c.Name)
+		case plan.addVerdict(c.Name, heirs[c]):
 			continue
 		case slices.ContainsFunc(pruned, func(p *cluster.ServiceChange) bool { return v.isInTheWay(c, p) }):
 			// It goes back whatever the other rules say, because a pruned service returns to its volume or port.
@@ -64,9 +95,7 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			*TaskCount(way.To) = 0 // the next deploy would keep the rejected image
 		case c.IsAwaited, cluster.IsJob(&s.Spec) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
 			continue
-		case way.KeepsNewProgram(v.snap, s) && len(v.listReturnedVolumes(s)) == 0:
-			plan.Stayed = append(plan.Stayed, c.Name)
-			plan.ChangedFiles = append(plan.ChangedFiles, way.FindNewWrites(v.snap, s).Files...)
+		case plan.addVerdict(c.Name, v.judgeData(c, c.Before)):
 			continue
 		}
 
@@ -116,15 +145,26 @@ func (v *View) listChangesToUndo(pruned []*cluster.ServiceChange) []*cluster.Ser
 	return changes
 }
 
-// newReturn returns the way from a changed service, which must exist, to an earlier spec. to may be nil.
-func (v *View) newReturn(c *cluster.ServiceChange, to *swarm.ServiceSpec) transition.Return {
-	isPermanent := func(f cluster.Finding) bool { return f.Kind.IsPermanent() }
-	return transition.Return{
-		Cause:       transition.FailedRevision,
-		To:          cluster.CloneSpec(to),
-		Change:      c,
-		CannotStart: slices.ContainsFunc(v.listCauses(v.services[c.Name]), isPermanent),
+// judgeData returns the verdict on the way from a changed service, which must exist, to an earlier spec. to may be nil.
+func (v *View) judgeData(c *cluster.ServiceChange, to *swarm.ServiceSpec) dataverdict.Verdict {
+	s := v.services[c.Name]
+	inForce := s.SpecInForce()
+	if inForce == nil || (to != nil && cluster.SameTemplateButForRestarts(inForce, to)) {
+		return dataverdict.Verdict{}
 	}
+
+	// In the older compatibility modes no node scans a volume, so any new template counts.
+	if !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
+		return dataverdict.Verdict{KeepsNewProgram: len(template.WrittenVolumes(inForce)) > 0}
+	}
+
+	isPermanent := func(f cluster.Finding) bool { return f.Kind.IsPermanent() }
+	return dataverdict.Judge(v.snap, dataverdict.Case{
+		Stack:       v.stack,
+		Service:     s,
+		To:          to,
+		CannotStart: slices.ContainsFunc(v.listCauses(s), isPermanent),
+	})
 }
 
 // isInTheWay reports whether a changed service, which must exist, has taken a volume or a port of a pruned service.
@@ -132,20 +172,22 @@ func (v *View) isInTheWay(c, pruned *cluster.ServiceChange) bool {
 	return takesVolume(c, pruned, c.Before) || sharesPort(&v.services[c.Name].Spec, pruned.Before)
 }
 
-// listUpgradingHeirs returns the changes whose services have started another image on the volume of a pruned service,
-// as when a database is renamed and upgraded at once. The pruned program may no longer read those files.
-func (v *View) listUpgradingHeirs(changes, pruned []*cluster.ServiceChange) (heirs []*cluster.ServiceChange) {
+// judgeHeirs returns the verdicts that keep services on the volumes of pruned ones, as when a database is renamed and
+// upgraded at once. The pruned program may no longer read those files.
+func (v *View) judgeHeirs(changes, pruned []*cluster.ServiceChange) map[*cluster.ServiceChange]dataverdict.Verdict {
+	heirs := map[*cluster.ServiceChange]dataverdict.Verdict{}
 	for _, c := range changes {
-		s := v.services[c.Name]
-		if c.Spec == nil || s == nil || !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
+		if c.Spec == nil || v.services[c.Name] == nil || !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
 			continue
 		}
 
-		hasUpgraded := func(p *cluster.ServiceChange) bool {
-			return takesVolume(c, p, c.Before) && v.newReturn(c, p.Before).KeepsNewProgram(v.snap, s)
-		}
-		if slices.ContainsFunc(pruned, hasUpgraded) {
-			heirs = append(heirs, c)
+		for _, p := range pruned {
+			if !takesVolume(c, p, c.Before) {
+				continue
+			}
+			if verdict := v.judgeData(c, p.Before); verdict.KeepsNewProgram {
+				heirs[c] = verdict
+			}
 		}
 	}
 	return heirs

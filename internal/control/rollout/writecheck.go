@@ -7,20 +7,24 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/transition"
 )
 
-// A service with a new image goes back only if its tasks have changed nothing in their volumes. A task that has ended
-// has reported that. For tasks that still run, a [cluster.WriteCheck] comes between the failure and the undo:
+// Package dataverdict judges a failed release by the last reports of its tasks. While its verdict is open, because tasks
+// still run or a start copy must be restored, a [cluster.WriteCheck] comes between the failure and the undo:
 //
-//  1. Their nodes scan the volumes. A service that has changed something for visitors stays, and is not disturbed.
+//  1. The nodes scan the volumes. A service whose verdict is settled by that is not disturbed.
 //  2. The tasks of the other services stop, and their nodes scan again, since a program may write as it exits.
-//  3. A service that has changed something, but has had no visitor, stops as well. Its volumes get their start copies.
+//  3. If nobody can have seen a service's writes, its volumes get their start copies.
 //  4. The undo decides with those reports. See ADR 115 and ADR 121.
 
-// scanPatience is how long a node may take to answer a request for a scan, or to report one after a stop.
-const scanPatience = 30 * time.Second
+const (
+	// scanPatience is how long a node may take to answer a request for a scan, or to report one after a stop.
+	scanPatience = 30 * time.Second
+	// returnPatience is how long a stopped service waits for the restore of its start copies.
+	returnPatience = 10 * time.Minute
+)
 
 // BeginWriteCheck returns the check that must precede the undo of a failure, or nil if the undo can decide at once.
 func (v *View) BeginWriteCheck(t *Trouble) *cluster.WriteCheck {
@@ -29,7 +33,7 @@ func (v *View) BeginWriteCheck(t *Trouble) *cluster.WriteCheck {
 	}
 
 	check := &cluster.WriteCheck{Service: t.Service, Reason: t.Reason, AskedAt: v.now}
-	for _, name := range v.Undo(t).Stayed {
+	for _, name := range v.Undo(t).undecided {
 		if s := v.services[name]; v.changes[name] != nil && v.mayYetGoBack(s) {
 			check.Services = append(check.Services, s.ID)
 		}
@@ -41,15 +45,15 @@ func (v *View) BeginWriteCheck(t *Trouble) *cluster.WriteCheck {
 	return check
 }
 
-// findNewWrites returns what the tasks of a changed service have written with a new image.
-func (v *View) findNewWrites(s *cluster.Service) transition.NewWrites {
+// judgeChange returns the verdict on a changed service's way back to its spec from before the rollout.
+func (v *View) judgeChange(s *cluster.Service) dataverdict.Verdict {
 	c := v.changes[s.Spec.Name]
-	return v.newReturn(c, c.Before).FindNewWrites(v.snap, s)
+	return v.judgeData(c, c.Before)
 }
 
 // mayYetGoBack reports whether a write check can clear the way back for a changed service.
 func (v *View) mayYetGoBack(s *cluster.Service) bool {
-	if !cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData || s.KeepsPrevious() || s.JobStatus != nil {
+	if s.KeepsPrevious() || s.JobStatus != nil {
 		return false
 	}
 
@@ -59,14 +63,8 @@ func (v *View) mayYetGoBack(s *cluster.Service) bool {
 		return !canScan || (t.WantsToRun() && !t.MatchesService(s))
 	}
 
-	writes := v.findNewWrites(s)
-	mayBeUnchanged := !writes.MayHaveChanged && len(writes.Unfinished) > 0
-	return (mayBeUnchanged || v.findDataReturn(s).isPossible) && !slices.ContainsFunc(v.listUnscanned(s), isOutOfReach)
-}
-
-// listUnscanned returns the tasks of a changed service whose last reports may still decide about its way back.
-func (v *View) listUnscanned(s *cluster.Service) []*cluster.Task {
-	return slices.Concat(v.findNewWrites(s).Unfinished, v.findDataReturn(s).unfinished)
+	verdict := v.judgeChange(s)
+	return verdict.IsOpen && !slices.ContainsFunc(verdict.Unfinished, isOutOfReach)
 }
 
 // ServicesToStop returns the IDs of the services that may go back after their first scans. isDue is false until all
@@ -79,9 +77,9 @@ func (v *View) ServicesToStop() (ids []string, isDue bool) {
 
 	owesScan := func(t *cluster.Task) bool { return t.HasStarted() && t.Writes() == nil }
 	for _, s := range v.listServices(check.Services) {
-		switch {
+		switch verdict := v.judgeChange(s); {
 		case !v.mayYetGoBack(s):
-		case !slices.ContainsFunc(v.listUnscanned(s), owesScan) && !v.needsUnreportedCopy(s):
+		case !slices.ContainsFunc(verdict.Unfinished, owesScan) && !verdict.AwaitsCopy:
 			ids = append(ids, s.ID)
 		case !v.hasPassed(check.AskedAt.Add(scanPatience)):
 			return nil, false
@@ -90,9 +88,24 @@ func (v *View) ServicesToStop() (ids []string, isDue bool) {
 	return ids, true
 }
 
-// needsUnreportedCopy reports whether a service can go back only to a start copy that its node has yet to report.
-func (v *View) needsUnreportedCopy(s *cluster.Service) bool {
-	return v.findNewWrites(s).MayHaveChanged && v.findDataReturn(s).awaitsCopy
+// StartCopiesToRestore returns what must go back before the undo, once all tasks of a write check have stopped.
+func (v *View) StartCopiesToRestore() (copies []dataverdict.StartCopy) {
+	if !v.haveCheckedTasksStopped() {
+		return nil
+	}
+
+	for _, s := range v.listServices(v.rollout.WriteCheck.Stopping) {
+		verdict := v.judgeChange(s)
+		isCertain := len(verdict.Unfinished) == 0 && !verdict.AwaitsCopy && len(v.listMayRun(s)) == 0
+		if isCertain && len(verdict.StartCopy.Volumes) > 0 {
+			copies = append(copies, verdict.StartCopy)
+		}
+	}
+	return copies
+}
+
+func (v *View) isReturningData(s *cluster.Service) bool {
+	return dataverdict.IsReturningData(v.snap, v.stack, s)
 }
 
 // isWriteCheckOver reports whether the undo can decide.
@@ -114,7 +127,7 @@ func (v *View) haveCheckedTasksStopped() bool {
 	}
 
 	for _, s := range v.listServices(check.Stopping) {
-		for _, t := range slices.Concat(v.listUnscanned(s), v.listMayRun(s)) {
+		for _, t := range slices.Concat(v.judgeChange(s).Unfinished, v.listMayRun(s)) {
 			if !v.hasPassed(check.StoppingAt.Add(reconcile.LongestStop(t) + scanPatience)) {
 				return false
 			}

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
@@ -126,6 +127,7 @@ func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *
 		return true
 	case isGoingBack && !view.IsMoving():
 		o.State = cluster.RevisionFailed
+		d.recordEvidence(stack)
 		if refused != nil {
 			o.Reason, o.WentBack = o.Reason+"; going back was refused for "+refused.Reason, false
 		}
@@ -134,7 +136,7 @@ func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *
 		return true
 	case view.State() == cluster.RevisionLive:
 		d.recordChangedServices(stack)
-		o.State, o.WasLive, o.Stayed, stack.Rollout = cluster.RevisionLive, true, nil, nil
+		o.State, o.WasLive, o.Stayed, o.Connected, stack.Rollout = cluster.RevisionLive, true, nil, nil, nil
 	default:
 		o.State = view.State()
 	}
@@ -304,6 +306,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	r, o := stack.Rollout, stack.Latest()
 	if len(r.Undo) > 0 {
 		o.State, o.WentBack = cluster.RevisionFailed, false
+		d.recordEvidence(stack)
 		return
 	}
 
@@ -323,7 +326,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	}
 
 	undo := view.Undo(t)
-	reason := strings.Join(append([]string{t.Reason}, view.ExplainStayedData(undo.Stayed)...), "\n")
+	reason := strings.Join(append([]string{t.Reason}, undo.Obstacles...), "\n")
 	d.withdraw(stack, func(s *cluster.Service) bool { return s.Spec.Name == t.Service })
 	for _, s := range d.snapshot().StackServices(stack.ID) {
 		if s.Held != nil {
@@ -341,14 +344,29 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	if d.snapshot().ManagersSupport(cluster.Level6) {
 		o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
 	}
-	o.SetAside = view.ListSetAside()                                                          // only Level7 has start copies
+	o.SetAside = undo.SetAside                                                                // only Level7 has start copies
 	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)] // only Level7 reports any
 
 	o.State, o.Service, o.WentBack = t.State, t.Service, t.GoesBack
 	o.Reason = asOutcomeText(d.snapshot(), stack.ID, reason)
+	if t.State == cluster.RevisionFailed {
+		d.recordEvidence(stack)
+	}
 	if len(r.Undo) > 0 {
 		o.State = cluster.RevisionRolling
 	}
+}
+
+// recordEvidence notes what a failed revision has done to the data. That happens at the failure, and again after the
+// undo, which has stopped the last tasks but may have removed a service.
+func (d draft) recordEvidence(stack *cluster.Stack) {
+	if !d.snapshot().ManagersSupport(cluster.Level8) {
+		return
+	}
+
+	o, found := stack.Latest(), dataverdict.Summarize(d.snapshot(), stack)
+	o.Connected = addSorted(o.Connected, found.Connected...)
+	o.LeftFiles, o.HasOnlyAppended, o.LeftDataAlone = found.LeftFiles, found.HasOnlyAppended, found.LeftDataAlone
 }
 
 // withdraw takes from the services the templates that a stack's rollout has given them only for their steps or canaries.

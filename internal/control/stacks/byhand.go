@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
@@ -216,8 +217,8 @@ func (s *submission) warnOfRevertedImages(h *handChanges, written rollout.Specs)
 
 	for _, name := range slices.Sorted(maps.Keys(written)) {
 		known, spec := h.services[name], written[name]
-		leavesFailedImage := known.KeptNewImage && cluster.MayHaveUpgradedData(known.Live, &spec)
-		if leavesFailedImage && !cluster.MayHaveUpgradedData(known.Deployed, &spec) {
+		leavesFailedImage := known.KeptNewImage && dataverdict.MayUpgradeData(nil, "", known.Live, &spec)
+		if leavesFailedImage && !dataverdict.MayUpgradeData(nil, "", known.Deployed, &spec) {
 			s.warn("%s returns to its earlier image, but a failed revision may have upgraded its data: "+
 				"to take the data back too, see 'shoal docs undo-a-release'", name)
 		}

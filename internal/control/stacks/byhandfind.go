@@ -12,9 +12,9 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/rollout"
-	"shoal.dev/shoal/internal/control/transition"
 )
 
 // handChanges holds the changes by hand of a stack, and what package byhand has found them in.
@@ -142,12 +142,18 @@ func (h *handChanges) describeService(
 	return known
 }
 
-// hasUpgradedData reports whether a service has the image of a revision that is not live, such as a paused one, and may
+// hasUpgradedData reports whether a service has the code of a revision that is not live, such as a paused one, and may
 // have left files that the deployed program cannot read.
 func hasUpgradedData(snap *store.Snapshot, s *cluster.Service, later, deployed *swarm.ServiceSpec) bool {
 	return cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData &&
-		cluster.ImageOf(later) == cluster.ImageOf(&s.Spec) && cluster.MayHaveUpgradedData(deployed, &s.Spec) &&
-		!(transition.Return{To: deployed}).FindNewWrites(snap, s).AllowsReturn()
+		cluster.CodeOf(later) == cluster.CodeOf(&s.Spec) && mayNotReadData(snap, s, deployed)
+}
+
+// mayNotReadData reports whether the code of an earlier spec may be unable to read what a service has written since.
+func mayNotReadData(snap *store.Snapshot, s *cluster.Service, earlier *swarm.ServiceSpec) bool {
+	way := dataverdict.Case{Stack: snap.StackOf(s), Service: s, To: earlier}
+	hasOtherCode := s.SpecInForce() != nil && dataverdict.MayUpgradeData(way.Stack, s.ID, earlier, s.SpecInForce())
+	return hasOtherCode && dataverdict.Judge(snap, way).KeepsNewProgram
 }
 
 func isImageUpdate(o cluster.Outcome) bool { return strings.HasPrefix(o.Origin, imageUpdateOrigin) }

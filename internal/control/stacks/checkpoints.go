@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -78,11 +79,11 @@ func (d draft) advanceCheckpoint(stack *cluster.Stack, view *rollout.View) bool 
 	case hasLabelled && defaultsErr != nil:
 		d.noteNoCheckpoint(stack, defaultsErr.Error())
 		d.acceptCheckpoint(stage, labelled)
-		d.askForStartCopies(stage, view.PlanStartCopies(labelled))
+		d.askForStartCopies(stage, dataverdict.PlanStartCopies(snap, stack, labelled))
 	case hasLabelled && hasDefaults:
 		d.noteNoCheckpoint(stack, "")
 		d.acceptCheckpoint(stage, stage.Volumes)
-		d.askForStartCopies(stage, view.PlanStartCopies(stage.Volumes))
+		d.askForStartCopies(stage, dataverdict.PlanStartCopies(snap, stack, stage.Volumes))
 	default:
 		return false
 	}

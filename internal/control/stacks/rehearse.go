@@ -48,9 +48,13 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	}
 
 	all, logins := sub.specs(), map[string]string{}
+	singleFiles := map[string][]string{}
 	var names []string
 	for _, s := range sub.Services {
 		names, logins[s.Spec.Name] = append(names, s.Spec.Name), s.Login
+		if d.snapshot().ManagersSupport(cluster.Level8) {
+			singleFiles[s.Spec.Name] = listMountedTargets(&s.Spec, s.SingleFiles)
+		}
 	}
 
 	whole := control.StackSpecs(d.snapshot(), sub.stack)
@@ -64,6 +68,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		for _, name := range waiting {
 			c := &cluster.ServiceChange{Name: name, Spec: cluster.CloneSpec(new(all[name])), Login: logins[name]}
 			c.IsAwaited = awaited[name] && sub.rules().runsHooks
+			c.SingleFiles = singleFiles[name]
 
 			err := firstErr
 			if firstErr == nil || !slices.ContainsFunc(all.WithDependencies(name), isAmong(refused)) {
@@ -81,6 +86,16 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	}
 
 	return r, nil
+}
+
+// listMountedTargets returns those of the targets at which the spec has a mount, so that a request cannot store more.
+func listMountedTargets(spec *swarm.ServiceSpec, targets []string) (mounted []string) {
+	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		if slices.Contains(targets, m.Target) {
+			mounted = append(mounted, m.Target)
+		}
+	}
+	return mounted
 }
 
 // keepBehavior gives the submitted services the stack's [cluster.LabelBehavior]. A client of 0.4.0 does not know that

@@ -9,7 +9,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/restore"
-	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -97,8 +96,7 @@ func (s *submission) describeUpgradedData(snap *store.Snapshot, r *cluster.Rollo
 			continue
 		}
 
-		way := transition.Return{To: c.Spec}
-		if cluster.MayHaveUpgradedData(c.Spec, service.SpecInForce()) && !way.FindNewWrites(snap, service).AllowsReturn() {
+		if mayNotReadData(snap, service, c.Spec) {
 			names = append(names, c.Name)
 		}
 	}

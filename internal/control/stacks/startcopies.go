@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/dataverdict"
 )
 
 // askForStartCopies writes start copies into the records of their volumes, beside the checkpoint of the stage.
-func (d draft) askForStartCopies(stage *cluster.CheckpointStage, copies []rollout.StartCopy) {
+func (d draft) askForStartCopies(stage *cluster.CheckpointStage, copies []dataverdict.StartCopy) {
 	for _, c := range copies {
 		for _, volume := range c.Volumes {
 			d.editVolume(volume.ID, func(v *cluster.Volume) {
@@ -31,7 +31,7 @@ func (d draft) askForStartCopies(stage *cluster.CheckpointStage, copies []rollou
 }
 
 // restoreStartCopy begins the move that gives the volumes of a stopped service their start copy.
-func (d draft) restoreStartCopy(c rollout.StartCopy) {
+func (d draft) restoreStartCopy(c dataverdict.StartCopy) {
 	for _, volume := range c.Volumes {
 		d.editVolume(volume.ID, func(v *cluster.Volume) {
 			v.Stuck = ""

@@ -13,11 +13,12 @@ import (
 // GoBack returns a service to its PreviousSpec, which must exist, after a [FailedUpdate] or a [FailedTrial]. It reports
 // false, and changes nothing, if the service has to keep its new program.
 func GoBack(snap *store.Snapshot, s *cluster.Service, cause Cause, why cluster.UpdateMessage, now time.Time) bool {
-	way := Return{Cause: cause, To: s.PreviousSpec}
-	if way.KeepsNewProgram(snap, s) {
+	// After a failed hook or failed canaries, the replicas have never had the new program.
+	if cause == FailedUpdate && waitsForVerdict(snap, s) {
 		return false
 	}
 
+	way := Return{Cause: cause, To: s.PreviousSpec}
 	failed, hasCheckedImage := s.Spec, s.HasCheckedImage()
 	back, _ := way.Spec(s)
 	if s.OnTrial() {

@@ -6,7 +6,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/losses"
 )
 
@@ -39,15 +38,12 @@ type rule struct {
 	keepChangesByHand func(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceChange) (kept []string)
 	// keepsRestrictions means that nothing opens which the spec in force has closed.
 	keepsRestrictions bool
-	// keepsNewProgram reports whether the service must not go back at all, because of its data.
-	keepsNewProgram func(*store.Snapshot, *cluster.Service, Return) bool
 }
 
-// rules is the table of the ways back. A person's rollback keeps nothing here: the check for losses judges it. After a
-// failed hook, failed canaries and a withdrawal, the replicas have never had the new program.
+// rules is the table of the ways back. A person's rollback keeps nothing here: the check for losses judges it.
 var rules = map[Cause]rule{
-	FailedRevision:  {keepsRestrictions: true, keepChangesByHand: keepClosed, keepsNewProgram: mayHaveUpgradedData},
-	FailedUpdate:    {keepsPorts: true, keepsRestrictions: true, keepsNewProgram: mayHaveUpgradedDataInADeploy},
+	FailedRevision:  {keepsRestrictions: true, keepChangesByHand: keepClosed},
+	FailedUpdate:    {keepsPorts: true, keepsRestrictions: true},
 	FailedTrial:     {keepsPorts: true, keepsRestrictions: true},
 	Withdrawal:      {keepsPorts: true, keepChangesByHand: keepChangedExposure},
 	ServiceRollback: {},
@@ -61,15 +57,6 @@ type Return struct {
 	To *swarm.ServiceSpec
 	// Change is what a rollout has done to the service. [FailedRevision] and [Withdrawal] need it.
 	Change *cluster.ServiceChange
-	// CannotStart means that the service's template is known to be unable to execute its program.
-	CannotStart bool
-}
-
-// KeepsNewProgram reports whether the service must stay as it is, because the earlier program could meet files that the
-// new one has upgraded.
-func (r Return) KeepsNewProgram(snap *store.Snapshot, s *cluster.Service) bool {
-	keeps := rules[r.Cause].keepsNewProgram
-	return keeps != nil && keeps(snap, s, r)
 }
 
 // Spec returns a copy of r.To with all that stays of the service's exposure, and the names of the restrictions in that.

@@ -128,7 +128,7 @@ var publicFields = map[string]string{
 	"shoalapi.StackService":     "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary RequiresSignIn",
 	"shoalapi.Stage":            "Name Services State",
 	"cluster.Outcome": "Number ID Origin State Service WentBack Stayed Migrated WasLive WasWritten " +
-		"KeptRestrictions SetAside",
+		"KeptRestrictions SetAside Connected LeftDataAlone",
 
 	"shoalapi.Preview": "Preview Status URLs EndsAt",
 	"cluster.Preview":  "ID Meta Parent Name Domain Branch Copied State Left",

@@ -4,10 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
-
-	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/mount"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -35,14 +31,13 @@ func (e *Engine) Contacts(ctx context.Context, name string) (engine.Contacts, er
 }
 
 // countConnections reads the kernel's counters in the container's network namespace, which each run gets anew. It
-// returns nil if they may be incomplete, and for a container without a volume, about which nobody asks.
+// returns nil if they may be incomplete.
 func (e *Engine) countConnections(c *ledger.Container) *engine.Contacts {
 	// A sandboxing runtime has a TCP stack of its own. With more capabilities, a program can create one, or forward
 	// connections.
 	hasOtherRuntime := e.cfg.Runtimes[cmp.Or(c.HostConfig.Runtime, e.cfg.DefaultRuntime)] != nil
 	mayBypassCounters := hasOtherRuntime || c.HostConfig.Privileged || len(c.HostConfig.CapAdd) > 0
-	hasVolume := slices.ContainsFunc(c.Mounts, func(m container.MountPoint) bool { return m.Type == mount.TypeVolume })
-	if mayBypassCounters || !hasVolume || c.State.Sandbox.NetNS == "" || e.cfg.CountConnections == nil {
+	if mayBypassCounters || c.State.Sandbox.NetNS == "" || e.cfg.CountConnections == nil {
 		return nil
 	}
 

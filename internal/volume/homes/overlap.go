@@ -139,18 +139,12 @@ func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 		return []Risk{{
 			Text: fmt.Sprintf("%s is updated stop-first, not start-first, because two tasks would write to %s",
 				svc.Spec.Name, NameVolumes(names)),
-			Remedy:  allowOverlap + " allows that, if the program can share its files",
+			Remedy:  "set the order to stop-first, or see 'shoal docs rolling-updates'",
 			Command: stopFirst,
 		}}
 	}
 
-	var shared []string
-	for _, m := range writableMounts(&t.Spec) {
-		isOwn := m.Source == "" || strings.Contains(m.Source, ".Task.ID") || strings.Contains(m.Source, ".Task.Name")
-		if !isOwn && !strings.HasSuffix(m.Source, ".sock") && !slices.Contains(shared, m.Source) {
-			shared = append(shared, m.Source)
-		}
-	}
+	shared := listSharedSources(&t.Spec)
 	if len(shared) == 0 {
 		return nil
 	}
@@ -158,8 +152,38 @@ func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 	return []Risk{{
 		Text: fmt.Sprintf("with start-first, two tasks of %s may write to %s at once, which destroys a database",
 			svc.Spec.Name, strings.Join(shared, ", ")),
-		Remedy:  "use stop-first, or accept it with " + allowOverlap,
+		Remedy:  "use stop-first, or see 'shoal docs rolling-updates'",
 		Command: stopFirst,
+	}}
+}
+
+// listSharedSources returns the writable mounts that two tasks of a slot have in common if they run on one node.
+func listSharedSources(spec *swarm.TaskSpec) (shared []string) {
+	for _, m := range writableMounts(spec) {
+		isOwn := m.Source == "" || strings.Contains(m.Source, ".Task.ID") || strings.Contains(m.Source, ".Task.Name")
+		if !isOwn && !strings.HasSuffix(m.Source, ".sock") && !slices.Contains(shared, m.Source) {
+			shared = append(shared, m.Source)
+		}
+	}
+	return shared
+}
+
+// OverlapRisks reports that [cluster.LabelOverlap] lets the old and the new task of an update write to the same files.
+// The label also makes a routed service start-first, and lets a hook run beside its replica.
+func OverlapRisks(svc *cluster.Service) []Risk {
+	hasHooks := len(cluster.HooksOf(&svc.Spec.TaskTemplate, cluster.LabelPreStart)) > 0
+	overlaps := hasHooks || cluster.UpdateOrderOf(&svc.Spec) == swarm.UpdateOrderStartFirst ||
+		cluster.RollbackOrderOf(&svc.Spec) == swarm.UpdateOrderStartFirst
+
+	shared := listSharedSources(&svc.Spec.TaskTemplate)
+	if !cluster.AllowsOverlap(&svc.Spec) || !overlaps || len(shared) == 0 {
+		return nil
+	}
+
+	return []Risk{{
+		Text: fmt.Sprintf("with %s, two tasks of %s write to %s at once during an update, "+
+			"which suits uploads but destroys a database", cluster.LabelOverlap, svc.Spec.Name, strings.Join(shared, ", ")),
+		Remedy: "to only let failed releases go back, use " + cluster.LabelCompatible + "=true instead",
 	}}
 }
 

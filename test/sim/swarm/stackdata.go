@@ -52,6 +52,20 @@ type appData struct {
 	hasWritten map[int]bool
 	// isDamaged means that a release has done something to the data that a person may want to take back.
 	isDamaged bool
+	// wasLive has the programs that have run in a live revision. isSuspect means that another one has written to a volume,
+	// or connected to a service, since the stack was last live.
+	wasLive   map[program]bool
+	isSuspect bool
+	// isCalledCompatible means that the user has said that all versions can read each other's files.
+	isCalledCompatible bool
+	// needsWarning means that a variable has gone back onto upgraded files, of which the deploy must tell.
+	needsWarning bool
+}
+
+// program tells apart what a release can change in a container.
+type program struct {
+	version
+	color string
 }
 
 func newAppData() appData {
@@ -61,6 +75,7 @@ func newAppData() appData {
 		downgraded: map[int]bool{},
 		hasDeleted: map[int]bool{},
 		hasWritten: map[int]bool{},
+		wasLive:    map[program]bool{},
 	}
 }
 
@@ -141,10 +156,18 @@ func (o *stackOracle) confirmRow(p *appProcess, path string) {
 	l, row := o.data.ledgers[path], strconv.Itoa(o.data.lastRow)
 	l.writeRows(p, path, l.readRows(p, path)+row+" ")
 	o.data.confirmed[row], o.data.hasWritten[p.code] = true, true
+	o.data.noteContact(p)
 
 	if o.app.has(smallDisk) && path == rowsPath {
 		p.writeLargeFile()
 	}
+}
+
+// noteContact notes that a process has written to a volume, or has connected to a service.
+func (o *stackOracle) noteContact(p *appProcess) { o.editData(func(d *appData) { d.noteContact(p) }) }
+
+func (d *appData) noteContact(p *appProcess) {
+	d.isSuspect = d.isSuspect || p.isMigration || !d.wasLive[program{p.version, p.color}]
 }
 
 // noteDamage notes that a process has upgraded the files of its volume.
@@ -159,8 +182,12 @@ func (o *stackOracle) noteDamage(p *appProcess) {
 // checkDowngrade checks that a person has asked for a program that has just started on the files of a newer one.
 func (o *stackOracle) checkDowngrade(p *appProcess, format int) {
 	o.editData(func(d *appData) {
-		d.downgraded[p.code] = d.downgraded[p.code] || d.mayDowngrade
-		if !d.downgraded[p.code] && !p.isOfPreview() {
+		d.downgraded[p.code] = d.downgraded[p.code] || d.mayDowngrade || d.isCalledCompatible
+		switch {
+		case d.downgraded[p.code], p.isOfPreview():
+		case o.app.has(versionVariable) && p.service == "web": // the manual's exception for a changed variable
+			d.downgraded[p.code], d.needsWarning = true, true
+		default:
 			o.reportf(ruleUpgradedData, "%s starts version %d on the files of version %d, unasked",
 				p.task, p.code, format)
 		}

@@ -159,6 +159,10 @@ func (o *stackOracle) followEvent(h *host, e *enginefake.Engine, event engine.Ev
 
 	p.isDoomed.Store(!c.endsByItself() && p.trait.breaks(c.service))
 	o.addProcess(p)
+	if c.isMigration {
+		p.opened.Add(1)
+		o.noteContact(p)
+	}
 	if !c.endsByItself() {
 		p.openFiles()
 		go p.run()
@@ -180,15 +184,17 @@ func (p *appProcess) openFiles() {
 
 	if p.oracle.app.has(logInVolume) {
 		p.write(rowsPath, "app.log", p.read(rowsPath, "app.log")+"starting\n")
+		p.oracle.noteContact(p)
 	}
 
-	format, _ := strconv.Atoi(p.read(rowsPath, "format")) // a new volume has none
+	const header = "\x00"                                                             // the file is binary, as those of a database are
+	format, _ := strconv.Atoi(strings.TrimPrefix(p.read(rowsPath, "format"), header)) // a new volume has none
 	switch {
 	case format > p.code:
 		p.isDoomed.Store(true)
 		p.oracle.checkDowngrade(p, format)
 	case format < p.code && (p.trait == upgradesFiles || p.trait == upgradesAndCrashes):
-		p.write(rowsPath, "format", strconv.Itoa(p.code))
+		p.write(rowsPath, "format", header+strconv.Itoa(p.code))
 		p.oracle.noteDamage(p)
 	}
 }
@@ -273,6 +279,7 @@ func (p *appProcess) connect(services ...string) *appProcess {
 		switch {
 		case backend != nil && backend.listensOn.Load() != 0 && backend.trait != usesWrongPort:
 			p.opened.Add(1)
+			p.oracle.noteContact(p)
 			backend.accepted.Add(1)
 			return backend
 		case backend != nil, !slices.ContainsFunc(services, func(name string) bool { return hasGap(snap, name) }):

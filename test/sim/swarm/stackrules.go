@@ -130,6 +130,17 @@ func (u *stackUser) checkRecovery(v verdict) {
 	}
 }
 
+// checkWarningOfDowngrade checks that a deploy which has put an old version back on upgraded files says so.
+func (u *stackUser) checkWarningOfDowngrade(v verdict) {
+	needsWarning := false
+	u.editData(func(d *appData) { needsWarning, d.needsWarning = d.needsWarning, false })
+
+	isWatched := v.command != nil && v.command.isDeploy() && !v.command.has("--detach") && !u.app.has(swarmFile)
+	if needsWarning && isWatched && !strings.Contains(v.output, "those changes stay") {
+		u.reportf(ruleUpgradedData, "an old version is back on upgraded files, and the deploy has not said so")
+	}
+}
+
 // checkRequests checks that no request has failed without a reason.
 func (u *stackUser) checkRequests(v verdict) {
 	hasReason := v.hasFault || v.hasBadCode || v.wasBlocked || u.isBlocked() || u.isOutagePlanned() ||
@@ -229,8 +240,8 @@ func (u *stackUser) checkAdvice(v verdict, hasGoneBack bool) {
 	switch {
 	case strings.Contains(v.output, "unknown flag"), strings.Contains(v.output, "unknown command"):
 		u.reportf(ruleAdvice, "the advised %q is no command", advice)
-	case v.wasServed && hasGoneBack && !v.wasDamaged:
-		u.reportf(ruleAdvice, "the advised %q has taken back rows that nothing had damaged", advice)
+	case v.wasServed && hasGoneBack && !v.mayBeDamaged:
+		u.reportf(ruleAdvice, "the advised %q has taken back rows that no failed release had reached", advice)
 	case v.wasServed && u.visitors.have(steadyVisits) && !u.awaitTrue(u.visitors.areServed):
 		u.reportf(ruleAdvice, "the advised %q has taken down a site that served", advice)
 	}

@@ -276,8 +276,7 @@ func (u *stackUser) awaitClients() {
 }
 
 // advicePattern matches a command that a message advises, or a label.
-var advicePattern = regexp.MustCompile(
-	`(?m)(fix the cause, and run)?(?:^ +|: |')shoal ([^'\n]+)|label\s+(shoal\.\S+=\w+)\s+lets`)
+var advicePattern = regexp.MustCompile(`(?m)(?:^ +|: |')shoal ([^'\n]+)|label\s+(shoal\.\S+=\w+)\s+lets`)
 
 // followAdvice does what the last command has advised, if it has failed, and otherwise what `status` advises. The
 // argument picks one of several pieces of advice.
@@ -296,20 +295,19 @@ func (u *stackUser) followAdvice(s step) error {
 
 	hasBlanks := regexp.MustCompile(`\b[A-Z]{3,}\b`)
 	pieces := slices.DeleteFunc(advicePattern.FindAllStringSubmatch(output, -1), func(m []string) bool {
-		return hasBlanks.MatchString(m[2])
+		return hasBlanks.MatchString(m[1])
 	})
 	if len(pieces) == 0 {
 		return nil
 	}
 
 	piece := pieces[n%len(pieces)]
-	args := strings.Fields(piece[2])
-	if name, value, isLabel := strings.Cut(piece[3], "="); isLabel {
+	args := strings.Fields(piece[1])
+	if name, value, isLabel := strings.Cut(piece[2], "="); isLabel {
 		u.folder.Keys = append(slices.Clone(u.folder.Keys),
 			keyEdit{"services/" + u.nameStorageService() + "/deploy/labels/" + name, value})
 		args = u.addHabits([]string{"deploy"}, "")
-	}
-	if piece[1] != "" || piece[3] != "" {
+		u.editData(func(d *appData) { d.isCalledCompatible = true })
 		err = editing((*stackUser).editFix)(u, step{})
 	}
 

@@ -58,7 +58,8 @@ type period struct {
 	serving    serving
 	wasServed  bool
 	wasBlocked bool
-	wasDamaged bool
+	// mayBeDamaged means that a release has damaged the data, or that a failed one has reached it.
+	mayBeDamaged bool
 
 	hasFault      bool
 	isAdvised     bool
@@ -233,6 +234,7 @@ func (u *stackUser) judge() {
 	u.checkRefusal(v)
 	u.checkPort(v)
 	u.checkRecovery(v)
+	u.checkWarningOfDowngrade(v)
 	u.checkRequests(v)
 	u.checkStatus(v)
 	u.checkExposure(v)
@@ -250,7 +252,15 @@ func (u *stackUser) judge() {
 		wasServed:   u.visitors.areServed() && !u.isFailing(),
 		wasBlocked:  u.isBlocked(),
 	}
-	u.editData(func(d *appData) { next.wasDamaged = d.isDamaged })
+	servers := u.listStarted()
+	u.editData(func(d *appData) {
+		for _, p := range servers {
+			if v.after.isLive() && p.isAlive() {
+				d.wasLive[program{p.version, p.color}], d.isSuspect = true, false
+			}
+		}
+		next.mayBeDamaged = d.isDamaged || d.isSuspect
+	})
 	u.memory.now = next
 }
 

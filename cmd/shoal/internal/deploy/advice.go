@@ -12,12 +12,20 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const adviceToFix = "Fix the cause, and deploy again."
+const (
+	adviceToFix        = "Fix the cause, and deploy again."
+	adviceToFixInstead = "Or fix the cause, and deploy again."
+)
 
 // advise returns the last lines of a deploy that did not go live: what serves now, and what the user can do. stuck holds
 // the services that never got their new tasks. stack is zero if it could not be read.
 func (r *rollout) advise(stack shoalapi.Stack, stuck []serviceView) string {
-	lines := append(describeUndo(r.stack, r.outcome), r.describeWayBack(stack)...)
+	command := r.findCommandForData(stack)
+	lines := describeUndo(r.stack, r.outcome)
+	if command != "" && len(r.outcome.Stayed) == 0 {
+		lines = append(lines, describeReasonForData(r.outcome, command)...)
+	}
+
 	unstarted, old := r.groupByVersion(stack, stuck)
 	lines = appendSentence(lines, unstarted, "has", "have", "not started")
 	for _, version := range slices.Sorted(maps.Keys(old)) {
@@ -45,12 +53,17 @@ func (r *rollout) advise(stack shoalapi.Stack, stuck []serviceView) string {
 		lines = append(lines, fmt.Sprintf("The swarm goes on with revision %d.", r.submitted.Number))
 	}
 
-	isLeftToUser := len(r.outcome.Stayed) > 0 || len(overdue) > 0
+	// The old program may fail on changed data, so it is offered alone only if the site has nothing to lose.
+	isBroken := func(name string) bool { return name == r.outcome.Service || slices.Contains(down, name) }
+	mayTryOldCode := slices.ContainsFunc(r.outcome.Stayed, isBroken) || len(overdue) > 0
 	onlyNewAreStuck := len(old) == 0 && len(unstarted) > 0
 	switch {
-	case stack.RollbackTarget > 0 && isLeftToUser:
-		lines = append(lines, describeChoice(r.stack, stack.RollbackTarget))
-	case stack.RollbackTarget == 0, r.outcome.WentBack, onlyNewAreStuck:
+	case command != "" && len(r.outcome.Stayed) > 0:
+		lines = append(lines, "To take the code and the data back:\n  "+command, adviceToFixInstead)
+	case stack.RollbackTarget > 0 && mayTryOldCode:
+		way := fmt.Sprintf("To return to revision %d anyway: shoal stack rollback %s", stack.RollbackTarget, r.stack)
+		lines = append(lines, way, adviceToFixInstead)
+	case stack.RollbackTarget == 0, r.outcome.WentBack, len(r.outcome.Stayed) > 0, onlyNewAreStuck:
 		lines = append(lines, adviceToFix)
 	default:
 		lines = append(lines, "Deploy again, or: shoal stack rollback "+r.stack)
@@ -106,17 +119,7 @@ func describeUndo(stack string, o cluster.Outcome) (lines []string) {
 		lines = append(lines, fmt.Sprintf("Revision %d was rolled back.", o.Number))
 	}
 
-	lines = appendSentence(lines, o.Stayed, "stays", "stay",
-		fmt.Sprintf("at revision %d, because the older program may not read data that the new one has written", o.Number))
-	if len(o.ChangedFiles) > 0 {
-		lines = append(lines, progress.Wrap("The new one has changed "+text.List(o.ChangedFiles)+".", ""))
-	}
-	if len(o.Stayed) > 0 {
-		sentence := "If both versions can use these files, as with uploads and logs, the label " +
-			cluster.LabelOverlap + "=true lets a failed deploy go back."
-		lines = append(lines, progress.Wrap(sentence, ""))
-	}
-
+	lines = append(lines, describeChangedData(o)...)
 	if len(o.SetAside) > 0 {
 		sentence := "No visitor had reached the new version, so what it wrote to its volumes was taken back too. " +
 			"The replaced data is in " + text.List(o.SetAside) + ". If the new version had opened a connection, " +
@@ -138,10 +141,45 @@ func describeUndo(stack string, o cluster.Outcome) (lines []string) {
 	return lines
 }
 
-// describeChoice returns both commands for a failed revision that the swarm has left to the user.
-func describeChoice(stack string, target int) string {
-	return fmt.Sprintf("To return to revision %d anyway: shoal stack rollback %s\n"+
-		"Or fix the cause, and run: shoal deploy", target, stack)
+// describeChangedData returns sentences on the files that a failed revision has changed, and on what stays with them.
+func describeChangedData(o cluster.Outcome) (lines []string) {
+	why := "Shoal cannot tell whether the new program has changed its data"
+	if len(o.ChangedFiles) > 0 {
+		why = "the older program may not read data that the new one has written"
+	}
+	lines = appendSentence(lines, o.Stayed, "stays", "stay", fmt.Sprintf("at revision %d, because %s", o.Number, why))
+
+	if len(o.ChangedFiles) > 0 {
+		sentence := "The new one has changed " + text.List(o.ChangedFiles) + ". If both versions can use these files, " +
+			"as with uploads and logs, the label " + cluster.LabelCompatible + "=true lets a failed deploy go back."
+		lines = append(lines, progress.Wrap(sentence, ""))
+	}
+
+	switch files := text.List(o.LeftFiles); {
+	case o.HasOnlyAppended:
+		lines = append(lines, progress.Wrap("The new version has appended text to "+files+", which stays.", ""))
+	case len(o.LeftFiles) > 0:
+		lines = append(lines, progress.Wrap("The new version has changed "+files+", and those changes stay.", ""))
+	}
+	return lines
+}
+
+// describeReasonForData returns the advice to take the data back after a failed revision whose services have not stayed.
+// Without evidence that the revision has reached the data, there is none: the command would discard sound writes.
+func describeReasonForData(o cluster.Outcome, command string) []string {
+	var reason string
+	switch {
+	case len(o.Migrated) > 0:
+		reason = "To take the data back too:"
+	case len(o.Connected) > 0:
+		reason = subjectWithVerb(o.Connected, "has", "have") + " had a connection, and may have changed a database."
+		reason = progress.Wrap(reason, "") + "\nIf the data is damaged, take it back too:"
+	case len(o.LeftFiles) > 0:
+		reason = "If the old version cannot use that data, take it back too:"
+	default:
+		return nil
+	}
+	return []string{reason, "  " + command}
 }
 
 // appendSentence adds a sentence with the names as its subject, unless there are none.

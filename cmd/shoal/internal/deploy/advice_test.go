@@ -32,10 +32,9 @@ func TestFailedDeploySaysWhatServes(t *testing.T) {
 			shoalapi.StackService{Revision: 4, IsDown: true},
 			"Revision 4 could not be rolled back completely.\n" +
 				"web stays at revision 4, because the older program may not read data that the\nnew one has written.\n" +
-				"The new one has changed /logs/a.\nIf both versions can use these files, as with uploads and logs, " +
-				"the label\nshoal.data.overlap=true lets a failed deploy go back.\n" +
-				"web is down.\nTo return to revision 3 anyway: shoal stack rollback shop\n" +
-				"Or fix the cause, and run: shoal deploy",
+				"The new one has changed /logs/a. If both versions can use these files, as with\n" +
+				"uploads and logs, the label shoal.data.compatible=true lets a failed deploy go\nback.\n" +
+				"web is down.\nTo return to revision 3 anyway: shoal stack rollback shop\n" + adviceToFixInstead,
 		},
 	} {
 		c.web.Name, c.web.ID = "web", "id"
@@ -61,27 +60,25 @@ func TestARollbackToAStoppedServiceDoesNotSayThatItRuns(t *testing.T) {
 	}
 }
 
-func TestRollbackOfAProgramThatMayHaveMigratedNamesTheCheckpoint(t *testing.T) {
-	for name, c := range map[string]struct {
-		writers []string // the services whose volumes have a checkpoint
-		state   string   // of the stage that changes web
-		want    bool
-	}{
-		"a database beside it": {[]string{"db", "web"}, "failed", true},
-		"only its own volumes": {[]string{"web"}, "failed", false},
-		"no checkpoint":        {nil, "failed", false},
-		"it has not started":   {[]string{"db"}, "waiting", false},
+func TestOnlyEvidenceLeadsToAdviceOnTheData(t *testing.T) {
+	files, web := []string{"/logs/a"}, []string{"web"}
+	for want, outcome := range map[string]cluster.Outcome{
+		"":                                {},
+		"To take the data back too":       {Migrated: web},
+		"web has had a connection":        {Connected: web},
+		"has appended text to /logs/a":    {LeftFiles: files, HasOnlyAppended: true},
+		"/logs/a, and those changes stay": {LeftFiles: files},
+		"Shoal cannot tell whether":       {Stayed: web},
 	} {
-		r := &rollout{stack: "shop", outcome: cluster.Outcome{Number: 4, Service: "web", WentBack: true}}
-		r.stages = []shoalapi.Stage{
-			{Name: cluster.StageCheckpoint, Services: c.writers, State: "done"},
-			{Name: cluster.StageServices, Services: []string{"web"}, State: c.state},
-		}
+		outcome.Number, outcome.State, outcome.Service, outcome.WentBack = 4, cluster.RevisionFailed, "web", true
+		r := &rollout{stack: "shop", outcome: outcome}
 
 		checkpoints := []shoalapi.StackCheckpoint{{Revision: 3, Before: 4, IsChosen: true}}
 		got := r.advise(shoalapi.Stack{RollbackTarget: 3, Checkpoints: checkpoints}, nil)
-		if strings.Contains(got, "shoal stack rollback --with-data --to 3 shop") != c.want {
-			t.Errorf("%s: got\n%s\nwant the command that takes the data back: %t", name, got, c.want)
+		commands := strings.Count(got, "shoal stack rollback")
+		hasCommand := commands == 1 && strings.Contains(got, "shoal stack rollback --with-data --to 3 shop")
+		if !strings.Contains(got, want) || hasCommand == (want == "") || commands > 1 {
+			t.Errorf("got\n%s\nwant %q, and one command only with that", got, want)
 		}
 	}
 }

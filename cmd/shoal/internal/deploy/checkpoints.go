@@ -118,11 +118,11 @@ func findNewestCheckpoint(stack shoalapi.Stack) time.Time {
 	return time.Time{}
 }
 
-// describeWayBack returns the command that undoes what a failed revision has done to the data, if there is one. It
-// names its target, so that it means the same after further deploys.
-func (r *rollout) describeWayBack(stack shoalapi.Stack) []string {
+// findCommandForData returns the command that undoes what a failed revision has done to the data, or "". It names its
+// target, so that it means the same after further deploys.
+func (r *rollout) findCommandForData(stack shoalapi.Stack) string {
 	if len(stack.Checkpoints) == 0 {
-		return nil
+		return ""
 	}
 
 	// Managers before 0.6 do not say which they would choose.
@@ -134,29 +134,12 @@ func (r *rollout) describeWayBack(stack shoalapi.Stack) []string {
 		}
 	}
 
-	option := cmp.Or(target.Option, fmt.Sprint("--to ", target.Revision))
-	command := fmt.Sprintf("shoal stack rollback --with-data %s %s", option, r.stack)
-	switch {
-	case !isKnown:
-		return nil
-	case len(r.outcome.Migrated) > 0 || len(r.outcome.Stayed) > 0:
-		return []string{"To take the data back too:\n  " + command}
-	case r.hasStage("failed", cluster.StageSteps):
-		return []string{"If the migration has left the data half changed:\n  " + command}
-	case r.outcome.WentBack && r.mayHaveMigratedAtStart():
-		return []string{"If the new version has migrated a database, take the data back too:\n  " + command}
+	if !isKnown {
+		return ""
 	}
-	return nil
-}
 
-// mayHaveMigratedAtStart reports whether the failed service was started beside another service with data. Many programs
-// migrate their database when they start, and Shoal sees only what they write to their own volumes.
-func (r *rollout) mayHaveMigratedAtStart() bool {
-	isOther := func(service string) bool { return service != r.outcome.Service }
-	hasOtherData := slices.ContainsFunc(r.stages, func(s shoalapi.Stage) bool {
-		return s.Name == cluster.StageCheckpoint && s.State == "done" && slices.ContainsFunc(s.Services, isOther)
-	})
-	return hasOtherData && r.hasStage("failed", cluster.StageCanaries, cluster.StageServices)
+	option := cmp.Or(target.Option, fmt.Sprint("--to ", target.Revision))
+	return fmt.Sprintf("shoal stack rollback --with-data %s %s", option, r.stack)
 }
 
 // wasLiveSince reports whether a later revision than the given one has been live.

@@ -116,7 +116,18 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 		Login:        login,
 		Resolve:      resolve,
 		HasLiveImage: isLive,
+		SingleFiles:  d.listSingleFiles(spec.Name),
 	}, err
+}
+
+// listSingleFiles returns the targets of a service's mounts that are one file of the project.
+func (d *Deployment) listSingleFiles(service string) (targets []string) {
+	for _, c := range d.binds {
+		if d.stack.Name+"_"+c.Bind.Service == service && c.IsSingleFile() {
+			targets = append(targets, c.Bind.Target)
+		}
+	}
+	return targets
 }
 
 // findLogin returns the X-Registry-Auth header for an image.

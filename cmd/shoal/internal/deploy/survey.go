@@ -337,6 +337,8 @@ func (s *Survey) Verdict() error {
 		return fmt.Errorf("stack %s has a failure, and the new version may have changed its data:\n"+
 			"fix it and deploy again, or take the code and the data back:\n"+
 			"  shoal stack rollback --with-data %[1]s", s.name)
+	case hasFailure && len(latest.Stayed) > 0 && len(down) == 0: // the old program might fail on the changed data
+		return fmt.Errorf("stack %s has a failure: fix its cause and deploy again", s.name)
 	case hasFailure:
 		return fmt.Errorf("stack %s has a failure: fix it and deploy again,\nor return to revision %d: "+
 			"shoal stack rollback %[1]s", s.name, s.RollbackTarget)

@@ -136,7 +136,7 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 			t.AwaitedPorts = b.findAwaitedPorts(svc)
 			t.Expectation = cluster.ExpectPorts(b.findExpectedPorts(svc, t.AwaitedPorts))
 		}
-		t.IsSpared = behavior.HasReadyTimeout && mayBeMigrating(svc)
+		t.IsSpared = behavior.HasReadyTimeout && mayBeMigrating(b.snap.StackOf(svc), svc)
 		t.TakesVIP = behavior.KeepsAddress && b.takesVIP(svc, t)
 	}
 

@@ -94,12 +94,13 @@ func findLastReady(snap *store.Snapshot, svc *cluster.Service, needsSpec bool) (
 	return last
 }
 
-// mayBeMigrating reports whether a new task of svc belongs to an unfinished update to another image, whose entry point
-// may convert the service's data.
-func mayBeMigrating(svc *cluster.Service) bool {
+// mayBeMigrating reports whether a new task of svc belongs to an unfinished update to other code, which may
+// convert the service's data as it starts. stack may be nil.
+func mayBeMigrating(stack *cluster.Stack, svc *cluster.Service) bool {
 	state := updateStateOf(svc)
 	isUnfinished := state == "" || state == swarm.UpdateStateUpdating || state == swarm.UpdateStatePaused
-	return isUnfinished && svc.ChangesImage()
+	return isUnfinished && svc.PreviousSpec != nil &&
+		stack.CompareProgramOf(svc.ID, &svc.PreviousSpec.TaskTemplate, &svc.Spec.TaskTemplate) == cluster.NewCode
 }
 
 // updateStateOf returns the state of the service's latest update, or "" if that has not begun.

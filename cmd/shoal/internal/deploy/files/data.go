@@ -173,3 +173,6 @@ func CheckBindsKept(stack Stack) error {
 
 // LosesWrites reports whether the service can write to the mount what is not kept.
 func (c *Choice) LosesWrites() bool { return c.Mount.Type == mount.TypeImage && !c.Mount.ReadOnly }
+
+// IsSingleFile reports whether the mount is a copy of one file from the project's folder.
+func (c *Choice) IsSingleFile() bool { return c.Copy != nil && c.Copy.isFile }
