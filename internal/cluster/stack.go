@@ -194,10 +194,10 @@ type Outcome struct {
 	// LeftDataAlone means that it has failed, and that its tasks and hooks are known to have left nothing in a volume, and
 	// not to have connected to a service that has one. It is a hint of [Level8].
 	LeftDataAlone bool `json:",omitempty"`
-	// KeptImages has, by service, the images of earlier failed revisions that have stayed in place of its own. Pruned
+	// KeptCode has, by service, the [CodeOf] an earlier failed revision that has stayed in place of its own. Pruned
 	// names its services that such a revision has removed, and that have stayed away. Both are hints of [Level8].
-	KeptImages map[string]string `json:",omitempty"`
-	Pruned     []string          `json:",omitempty"`
+	KeptCode map[string]string `json:",omitempty"`
+	Pruned   []string          `json:",omitempty"`
 	// Restore is set if it also replaces the stack's data. It is a hint of [Level8].
 	Restore RestoreOutcome `json:"Restore,omitzero"`
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a

@@ -15,8 +15,10 @@
 package byhand
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -31,8 +33,8 @@ type Service struct {
 	Deployed *swarm.ServiceSpec
 	// Leftovers has the specs that later revisions may have given the service.
 	Leftovers []swarm.ServiceSpec
-	// KeptNewImage means that it has a failed revision's image, which must stay for the sake of its data.
-	KeptNewImage bool
+	// KeptNewCode means that it has a failed revision's image or mounted files, which must stay for its data.
+	KeptNewCode bool
 	// WasPruned means that a failed revision has removed it, and that it must stay away: another service has upgraded
 	// its data.
 	WasPruned bool
@@ -165,6 +167,25 @@ func Without(s Service, changes []Change, spec *swarm.ServiceSpec) swarm.Service
 // WithImageOf returns spec with the image of source, and with that image's platforms.
 func WithImageOf(source, spec *swarm.ServiceSpec) swarm.ServiceSpec {
 	return newTree(spec).take(newTree(source), func(f field) bool { return f == imageField || f == platformsField })
+}
+
+// WithCodeOf is [WithImageOf], and also takes the files that either spec mounts from the project.
+func WithCodeOf(source, spec *swarm.ServiceSpec) swarm.ServiceSpec {
+	fields := append(listCodeFields(source, spec), platformsField)
+	return newTree(spec).take(newTree(source), func(f field) bool { return slices.Contains(fields, f) })
+}
+
+// listCodeFields returns the image's field, and those of the mounts in which the specs have the project's files.
+func listCodeFields(specs ...*swarm.ServiceSpec) []field {
+	fields := []field{imageField}
+	for _, spec := range specs {
+		for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+			if m.Type == mount.TypeImage {
+				fields = append(fields, mountsField.child(m.Target))
+			}
+		}
+	}
+	return fields
 }
 
 // Merge returns onto with the fields that differ between from and to as to has them. The result lacks the settings of

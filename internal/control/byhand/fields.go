@@ -27,6 +27,7 @@ var (
 	labelsField    = newField("Labels")
 	portsField     = newField("EndpointSpec", "Ports")
 	imageField     = newField("TaskTemplate", "ContainerSpec", "Image")
+	mountsField    = newField("TaskTemplate", "ContainerSpec", "Mounts")
 	platformsField = newField("TaskTemplate", "Placement", "Platforms")
 )
 

@@ -134,8 +134,10 @@ func (c comparison) merge(r Request, s Service, spec *swarm.ServiceSpec) swarm.S
 	}
 
 	// The old program may not read what the new one has written, and a variable is no reason to try.
-	if s.KeptNewImage && r.Command == VariableChange {
-		kept[imageField] = !slices.Contains(set, imageField)
+	if s.KeptNewCode && r.Command == VariableChange {
+		for _, f := range listCodeFields(s.Live, s.Deployed) {
+			kept[f] = !slices.Contains(set, f)
+		}
 	}
 
 	// The platforms are those of the image.

@@ -187,8 +187,8 @@ func keepMigrationIdle(known byhand.Service, spec swarm.ServiceSpec) swarm.Servi
 
 // noteKept says where a service does not get what the command has asked for, and how to get it.
 func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSpec, restrictions []string) {
-	if known.KeptNewImage && cluster.ImageOf(merged) != cluster.ImageOf(own) {
-		s.warnOfKeptImage(own.Name)
+	if known.KeptNewCode && cluster.CodeOf(merged) != cluster.CodeOf(own) {
+		s.warnOfKeptCode(own.Name)
 	}
 	if len(restrictions) == 0 {
 		return
@@ -217,9 +217,9 @@ func (s *submission) warnOfRevertedImages(h *handChanges, written rollout.Specs)
 
 	for _, name := range slices.Sorted(maps.Keys(written)) {
 		known, spec := h.services[name], written[name]
-		leavesFailedImage := known.KeptNewImage && dataverdict.MayUpgradeData(nil, "", known.Live, &spec)
-		if leavesFailedImage && !dataverdict.MayUpgradeData(nil, "", known.Deployed, &spec) {
-			s.warn("%s returns to its earlier image, but a failed revision may have upgraded its data: "+
+		leavesFailedCode := known.KeptNewCode && dataverdict.MayUpgradeData(nil, "", known.Live, &spec)
+		if leavesFailedCode && !dataverdict.MayUpgradeData(nil, "", known.Deployed, &spec) {
+			s.warn("%s returns to its earlier code, but a failed revision may have upgraded its data: "+
 				"to take the data back too, see 'shoal docs undo-a-release'", name)
 		}
 	}

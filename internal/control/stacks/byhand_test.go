@@ -387,7 +387,7 @@ func TestLeftoversOfAFailedRevisionAreNoChangesByHand(t *testing.T) {
 		r.wantPending("web:image")
 
 		out := r.changeVariable(safePart("db", 1, mounting("s_data")), safePart("web", 1, labeled("v", "2")))
-		r.wantMention(out.Warnings, "s_db keeps the image of a failed revision")
+		r.wantMention(out.Warnings, "s_db keeps the code of a failed revision")
 		r.want("s_db.1=2 s_web.1=2")
 	})
 }
@@ -401,7 +401,7 @@ func TestDeployOfTheOldImageWarnsOfUpgradedData(t *testing.T) {
 			r.passWithoutScans()
 
 			out := r.submit(safePart("db", version, mounting("s_data")), safePart("web", 1))
-			hasWarned := strings.Contains(strings.Join(out.Warnings, "\n"), "s_db returns to its earlier image")
+			hasWarned := strings.Contains(strings.Join(out.Warnings, "\n"), "s_db returns to its earlier code")
 			if hasWarned != (name == "reverted") {
 				r.Errorf("got the warnings %q, want one about the data only for the earlier image", out.Warnings)
 			}

@@ -117,16 +117,16 @@ func (h *handChanges) describeService(
 		switch {
 		case known.Deployed == nil:
 			known.Deployed = spec
-			if r.KeptImages[name] == cluster.ImageOf(&s.Spec) {
-				known.Leftovers, known.KeptNewImage = append(known.Leftovers, byhand.WithImageOf(&s.Spec, spec)), true
+			if r.KeptCode[name] == cluster.CodeOf(&s.Spec) {
+				known.Leftovers, known.KeptNewCode = append(known.Leftovers, byhand.WithCodeOf(&s.Spec, spec)), true
 			}
 		case h.isAhead(r, name):
 		case slices.Contains(r.Stayed, name):
 			known.Leftovers = append(known.Leftovers, *spec)
-			known.KeptNewImage = cluster.ImageOf(spec) == cluster.ImageOf(&s.Spec)
+			known.KeptNewCode = cluster.CodeOf(spec) == cluster.CodeOf(&s.Spec)
 		case !r.hasGoneBack() || isJob:
 			known.Leftovers = append(known.Leftovers, *spec)
-			known.KeptNewImage = known.KeptNewImage || hasUpgradedData(snap, s, spec, known.Deployed)
+			known.KeptNewCode = known.KeptNewCode || hasUpgradedData(snap, s, spec, known.Deployed)
 		case r.specs.Awaited()[name]: // it must not run again, so an automatic rollback leaves it or takes its replicas
 			known.Leftovers = append(known.Leftovers, *spec)
 			if idle := cluster.CloneSpec(spec); isImageUpdate(r.Outcome) && rollout.TaskCount(idle) != nil {

@@ -14,8 +14,8 @@ import (
 // That revision's outcome remembers it. Otherwise it would pass for changes by hand once the revision is live, and the
 // next deploy would undo them: it would start the old image on upgraded data.
 type failedLeftovers struct {
-	// images and pruned become [cluster.Outcome.KeptImages] and [cluster.Outcome.Pruned].
-	images map[string]string
+	// code and pruned become [cluster.Outcome.KeptCode] and [cluster.Outcome.Pruned].
+	code   map[string]string
 	pruned []string
 }
 
@@ -38,7 +38,7 @@ func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, writte
 		}
 
 		own, isRecorded := recorded[name]
-		if !known.KeptNewImage || !exists || !isRecorded || cluster.ImageOf(&spec) != cluster.ImageOf(known.Live) {
+		if !known.KeptNewCode || !exists || !isRecorded || cluster.ImageOf(&spec) != cluster.ImageOf(known.Live) {
 			continue
 		}
 
@@ -46,19 +46,19 @@ func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, writte
 		if keepsOtherImage(snap, known.Live, &own) && !s.goesBack() {
 			own = byhand.WithImageOf(known.Deployed, &own)
 			recorded[name] = own
-			s.warnOfKeptImage(name)
+			s.warnOfKeptCode(name)
 		}
 
-		if cluster.ImageOf(&own) != cluster.ImageOf(&spec) { // otherwise the revision has made the image its own
-			if s.carried.images == nil {
-				s.carried.images = map[string]string{}
+		if cluster.CodeOf(&own) != cluster.CodeOf(&spec) { // otherwise the revision has made the code its own
+			if s.carried.code == nil {
+				s.carried.code = map[string]string{}
 			}
-			s.carried.images[name] = cluster.ImageOf(&spec)
+			s.carried.code[name] = cluster.CodeOf(&spec)
 		}
 	}
 }
 
-func (s *submission) warnOfKeptImage(service string) {
-	s.warn("%s keeps the image of a failed revision, which may have upgraded its data: "+
+func (s *submission) warnOfKeptCode(service string) {
+	s.warn("%s keeps the code of a failed revision, which may have upgraded its data: "+
 		"to go back, run 'shoal stack rollback %s'", service, s.stack)
 }

@@ -140,7 +140,7 @@ func (d draft) settleImageVariables(stack *cluster.Stack) {
 		hasChanged := earlier.Value != v.Value || earlier.IsUnset != v.IsUnset
 		switch {
 		case isNewer, !hasChanged:
-		case slices.ContainsFunc(v.Services, func(name string) bool { return services[name].KeptNewImage }):
+		case slices.ContainsFunc(v.Services, func(name string) bool { return services[name].KeptNewCode }):
 			// With the earlier value, the next deploy would start the old image on upgraded data.
 			kept = append(kept, v)
 		case stored.Matches(v):

@@ -406,7 +406,7 @@ func (d draft) begin(
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack = cluster.RevisionRolling, "", "", false
 	o.Migrated, o.KeptRestrictions, o.SetAside = nil, nil, nil
-	o.KeptImages, o.Pruned = sub.carried.images, sub.carried.pruned
+	o.KeptCode, o.Pruned = sub.carried.code, sub.carried.pruned
 	r.FollowsUnsafeAttempt = !isNew && !o.WasLive && !o.LeftDataAlone && d.snapshot().ManagersSupport(cluster.Level8)
 	o.LeftFiles, o.HasOnlyAppended, o.LeftDataAlone = nil, false, false
 	stack.Rollout = r
