@@ -81,13 +81,14 @@ func TestFailedDeploysLeaveAVolumeOnItsDisk(t *testing.T) {
 	tl.runOn(1, fmt.Sprintf("cp -a %s %s && mount --bind %[2]s %[1]s", data, disk))
 	tl.shoal(1, "service", "scale", "disk_worker=1")
 
-	p.failRelease(crashAtStart, "disk_worker stays", "volume disk_data has a disk of its own", data)
-	p.failRelease(crashAtStart, "disk_worker stays")
+	p.failRelease(crashAtStart, "was rolled back", "appended text to /data/log")
+	p.failRelease("head -c 9 /dev/zero >/data/pages; "+crashAtStart,
+		"disk_worker stays", "volume disk_data has a disk of its own", data)
 	tl.runOn(1, fmt.Sprintf("grep old %s/log && test %[1]s -ef %s && test ! -e %s", disk, data, p.volumeDir("@1")))
 
 	tl.shoal(1, "stack", "rollback", "--with-data", "--yes", "disk")
-	tl.runOn(1, fmt.Sprintf("test %s -ef %s && grep old %[1]s/log && ! grep crash %[1]s/log", disk, data))
-	tl.runOn(1, fmt.Sprintf("grep crash %s/_data/log", p.volumeDir("@1")))
+	tl.runOn(1, fmt.Sprintf("test %s -ef %s && grep old %[1]s/log && test ! -e %[1]s/pages", disk, data))
+	tl.runOn(1, fmt.Sprintf("test -e %s/_data/pages", p.volumeDir("@1")))
 }
 
 // TestFailedDeploysKeepFinishedJobs has a worker take jobs and crash: first before it listens, and then after that.
