@@ -6,7 +6,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/registryauth"
 )
 
@@ -53,7 +52,7 @@ func updateTagStatus(tx *store.Tx, s, old *cluster.Service, opts UpdateOptions) 
 		s.Tag = &status
 	}
 
-	if opts.Back != transition.Forward && tx.HasLevel(cluster.Level4) {
+	if opts.Back.GoesBack() && tx.HasLevel(cluster.Level4) {
 		s.NoteRollback(&old.Spec)
 	}
 }

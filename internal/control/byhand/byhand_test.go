@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/byhand"
 	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 type edit func(*swarm.ServiceSpec)
@@ -93,8 +94,8 @@ func TestFind(t *testing.T) {
 
 func TestClosedPortStaysClosedUnderAnotherNumber(t *testing.T) {
 	s := byhand.Service{Deployed: newSpec(), Live: newSpec(publishing())}
-	for _, command := range []byhand.Command{byhand.VariableChange, byhand.Rollback, byhand.Restore} {
-		got, _ := byhand.Apply(byhand.Request{Command: command}, s, *newSpec(publishing(9090)))
+	for _, command := range []transition.Cause{transition.VariableChange, transition.StackRollback, transition.Restore} {
+		got, _ := byhand.Apply(byhand.Request{Cause: command}, s, *newSpec(publishing(9090)))
 		if ports := cluster.PortsOf(&got); len(ports) > 0 {
 			t.Errorf("command %d: got the ports %v, want none", command, ports)
 		}
@@ -157,7 +158,7 @@ func TestVariableChangeIsAThreeWayMerge(t *testing.T) {
 		}
 
 		s := byhand.Service{Deployed: specWith(deployed), Live: specWith(live)}
-		got, _ := byhand.Apply(byhand.Request{Command: byhand.VariableChange}, s, *specWith(next))
+		got, _ := byhand.Apply(byhand.Request{Cause: transition.VariableChange}, s, *specWith(next))
 		if !control.SameSpec(got, *specWith(want)) {
 			t.Fatalf("deployed %v, live %v, next %v: got %+v, want %v", deployed, live, next, got, want)
 		}

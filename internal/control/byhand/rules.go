@@ -8,21 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/losses"
-)
-
-// Command is a way in which a stack gets a new revision. An automatic rollback is none: it returns to the specs that
-// were in force, with their changes by hand.
-type Command int
-
-// The values of [Command].
-const (
-	// Deploy also stands for Git. A stop pauses Git deployments and image updates, so they do not meet one.
-	Deploy Command = iota
-	ImageUpdate
-	VariableChange
-	Rollback
-	RollbackWithData
-	Restore
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // rule is what a command does with one kind of change by hand.
@@ -47,16 +33,16 @@ const (
 )
 
 // commandRules is a row of the table.
-type commandRules struct{ stop, replicas, restriction, setting, existence rule }
+type commandRules struct{ stop, replicas, restriction, setting rule }
 
-// rulesByCommand is the one table of what each command does with changes by hand.
-var rulesByCommand = map[Command]commandRules{
-	Deploy:           {undo, undo, undo, undo, undo},
-	ImageUpdate:      {keep, keep, keep, keep, keep},
-	VariableChange:   {keep, keepUnlessSet, keepUnlessNarrower, keepUnlessSet, keep},
-	Rollback:         {keep, keepUnlessSet, keepNarrowed, undo, undo},
-	RollbackWithData: {keepUnlessAllStopped, keepUnlessSet, keepAllLater, undo, undo},
-	Restore:          {keepUnlessAllStopped, undo, keepAllLater, undo, undo},
+// rulesByCause says which changes by hand a revision keeps. A deploy has no row, because its files win. Neither has an
+// image update, which makes its specs from the live ones, nor an automatic rollback, which returns to the specs that
+// were in force.
+var rulesByCause = map[transition.Cause]commandRules{
+	transition.VariableChange:   {keep, keepUnlessSet, keepUnlessNarrower, keepUnlessSet},
+	transition.StackRollback:    {keep, keepUnlessSet, keepNarrowed, undo},
+	transition.RollbackWithData: {keepUnlessAllStopped, keepUnlessSet, keepAllLater, undo},
+	transition.Restore:          {keepUnlessAllStopped, undo, keepAllLater, undo},
 }
 
 func (r commandRules) forKind(kind shoalapi.HandChangeKind) rule {
@@ -71,12 +57,20 @@ func (r commandRules) forKind(kind shoalapi.HandChangeKind) rule {
 	return r.setting
 }
 
+// Merges reports whether the specs of a cause need [Apply].
+func Merges(cause transition.Cause) bool {
+	_, hasRow := rulesByCause[cause]
+	return hasRow
+}
+
 // KeepsExistence reports whether a service that was added or removed by hand stays so.
-func (c Command) KeepsExistence() bool { return rulesByCommand[c].existence == keep }
+func KeepsExistence(cause transition.Cause) bool {
+	return cause == transition.VariableChange || cause == transition.ImageUpdate
+}
 
 // Request is a command with its circumstances.
 type Request struct {
-	Command Command
+	Cause transition.Cause
 	// MayWiden is set by --allow restrictions.
 	MayWiden bool
 	// IsStackStopped means that none of the stack's services has replicas.
@@ -89,12 +83,11 @@ type Request struct {
 // restrictions names those that it has had to carry over, such as "egress list". The result may lack the settings of a
 // policy.
 func Apply(r Request, s Service, next swarm.ServiceSpec) (_ swarm.ServiceSpec, restrictions []string) {
-	// A deploy keeps nothing, and an image update has made its spec from the live one.
-	if s.Live == nil || r.Command == Deploy || r.Command == ImageUpdate {
+	if s.Live == nil || !Merges(r.Cause) {
 		return next, nil
 	}
 
-	rules := rulesByCommand[r.Command]
+	rules := rulesByCause[r.Cause]
 	merged := next
 	if s.Deployed != nil && !s.isUntouched() {
 		c := s.compare()
@@ -113,7 +106,7 @@ func Apply(r Request, s Service, next swarm.ServiceSpec) (_ swarm.ServiceSpec, r
 
 // merge returns next with the live values of the fields that the table keeps.
 func (c comparison) merge(r Request, s Service, spec *swarm.ServiceSpec) swarm.ServiceSpec {
-	next, rules := newTree(spec), rulesByCommand[r.Command]
+	next, rules := newTree(spec), rulesByCause[r.Cause]
 	set := c.deployed.diff(next)
 
 	kept := map[field]bool{}
@@ -134,7 +127,7 @@ func (c comparison) merge(r Request, s Service, spec *swarm.ServiceSpec) swarm.S
 	}
 
 	// The old program may not read what the new one has written, and a variable is no reason to try.
-	if s.KeptNewCode && r.Command == VariableChange {
+	if s.KeptNewCode && r.Cause == transition.VariableChange {
 		for _, f := range listCodeFields(s.Live, s.Deployed) {
 			kept[f] = !slices.Contains(set, f)
 		}

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -30,30 +31,13 @@ type handMerge struct {
 	own, merged rollout.Specs
 }
 
-// command returns the submission's row in the table of package byhand.
-func (s *submission) command() byhand.Command {
-	switch {
-	case s.kind == kindImageUpdate:
-		return byhand.ImageUpdate
-	case s.kind == kindRollback:
-		return byhand.Rollback
-	case s.kind == kindRestore && s.restore.Backup == nil:
-		return byhand.RollbackWithData
-	case s.kind == kindRestore:
-		return byhand.Restore
-	case s.kind == kindDeploy && s.BasedOn != 0:
-		return byhand.VariableChange
-	}
-	return byhand.Deploy // a comparison keeps nothing either
-}
-
 // undoImagesByHand gives a deploy the live revision's images where the client has passed on an image that was set by
 // hand. It comes before the lookups, which are about the image. The mode swarm keeps that image, as Docker does.
 func (s *submission) undoImagesByHand(snap *store.Snapshot) {
 	takesLiveImage := func(service shoalapi.SubmittedService) bool {
 		return service.HasLiveImage && cluster.BehaviorOf(service.Spec.Labels).UndoesImagesByHand
 	}
-	if s.command() != byhand.Deploy || !slices.ContainsFunc(s.Services, takesLiveImage) {
+	if s.cause != transition.Deploy || !slices.ContainsFunc(s.Services, takesLiveImage) {
 		return
 	}
 
@@ -99,12 +83,12 @@ func (h *handChanges) findImageSource(name string) *swarm.ServiceSpec {
 func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge {
 	snap := d.snapshot()
 	m := handMerge{findHandChanges(snap, sub.stack), rollout.Specs{}, rollout.Specs{}}
-	request := byhand.Request{Command: sub.command(), MayWiden: slices.Contains(sub.Allow, shoalapi.AllowRestrictions)}
-	if request.Command == byhand.Deploy || request.Command == byhand.ImageUpdate {
+	request := byhand.Request{Cause: sub.cause, MayWiden: slices.Contains(sub.Allow, shoalapi.AllowRestrictions)}
+	if !byhand.Merges(sub.cause) {
 		return m
 	}
 
-	if request.Command == byhand.VariableChange {
+	if sub.cause == transition.VariableChange {
 		sub.abandoned = m.listAbandoned(snap, sub.BasedOn)
 	}
 
@@ -124,21 +108,21 @@ func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge
 			service.Plain = nil
 		case exists && known.Live == nil: // the stack has no revision
 			known.Live = &live.Spec
-		case !exists && sub.kind == kindRestore:
+		case !exists && sub.cause.ReplacesData():
 			known = byhand.Service{Live: sub.restore.Point.LastSpecs[name]}
 		}
 
 		own := control.WithStoredDefaults(*withNetworkIDs(snap, &service.Spec, live))
-		if request.Command == byhand.VariableChange && awaited[name] {
+		if sub.cause == transition.VariableChange && awaited[name] {
 			own = keepMigrationIdle(known, own)
 		}
 
 		m.own[name] = own
-		if !exists && known.Deployed != nil && request.Command.KeepsExistence() {
+		if !exists && known.Deployed != nil && byhand.KeepsExistence(sub.cause) {
 			continue
 		}
 
-		request.MustNotRun = sub.goesBack() && awaited[name] && byhand.IsStopped(&own)
+		request.MustNotRun = sub.cause.GoesBack() && awaited[name] && byhand.IsStopped(&own)
 		merged, restrictions := byhand.Apply(request, known, own)
 		sub.noteKept(known, &own, &merged, restrictions)
 		if cluster.ImageOf(&merged) != cluster.ImageOf(&own) {
@@ -196,10 +180,10 @@ func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSp
 
 	note := fmt.Sprintf("%s keeps its later %s, unless you add --allow %s",
 		own.Name, text.List(restrictions), shoalapi.AllowRestrictions)
-	switch s.kind {
-	case kindRestore:
+	switch {
+	case s.cause.ReplacesData():
 		s.restoreNotes = append(s.restoreNotes, note+".")
-	case kindDeploy:
+	case s.cause.IsDeploy():
 		// The new value is stored all the same, so repeating the command would find nothing to change.
 		s.warn("%s keeps its later %s: to undo that, deploy the stack with --allow %s",
 			own.Name, text.List(restrictions), shoalapi.AllowRestrictions)
@@ -211,7 +195,7 @@ func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSp
 // warnOfRevertedImages names the services whose files ask for the return that an automatic rollback has refused, as
 // after a `git revert`. written holds the specs that the services get.
 func (s *submission) warnOfRevertedImages(h *handChanges, written rollout.Specs) {
-	if s.kind != kindDeploy {
+	if !s.cause.IsDeploy() {
 		return
 	}
 
@@ -296,11 +280,11 @@ func (m handMerge) listRecordedSpecs(
 		_, isSubmitted := submitted[name]
 		known := m.services[name]
 		s, exists := findInStack(snap, sub.stack, name)
-		switch keepsExistence := sub.command().KeepsExistence(); {
-		case isOwn, isSubmitted && sub.kind != kindImageUpdate: // the spec is the command's
+		switch keepsExistence := byhand.KeepsExistence(sub.cause); {
+		case isOwn, isSubmitted && sub.cause != transition.ImageUpdate: // the spec is the command's
 		case known.Deployed == nil && keepsExistence:
 			delete(recorded, name)
-		case known.Live == nil && sub.kind == kindImageUpdate:
+		case known.Live == nil && sub.cause == transition.ImageUpdate:
 			record(*known.Deployed)
 		case exists && known.Deployed != nil:
 			spec := &s.Spec
@@ -313,7 +297,7 @@ func (m handMerge) listRecordedSpecs(
 		}
 	}
 
-	if sub.kind == kindRestore {
+	if sub.cause.ReplacesData() {
 		sub.restore.Point.RecordWithoutState(recorded, record)
 	}
 	return recorded
@@ -321,7 +305,7 @@ func (m handMerge) listRecordedSpecs(
 
 // report returns what becomes of each change by hand. before and after are the cluster state around the rehearsal.
 func (m handMerge) report(before, after *store.Snapshot, sub *submission) (all []shoalapi.HandChange) {
-	if sub.kind == kindComparison || sub.kind == kindImageUpdate { // neither has a plan of its own
+	if sub.cause == transition.Comparison || sub.cause == transition.ImageUpdate { // neither has a plan of its own
 		return nil
 	}
 
@@ -333,7 +317,7 @@ func (m handMerge) report(before, after *store.Snapshot, sub *submission) (all [
 
 		kept, undone := byhand.SplitByOutcome(m.services[name], m.changes[name], spec)
 		i := slices.IndexFunc(sub.Services, func(s shoalapi.SubmittedService) bool { return s.Spec.Name == name })
-		if i >= 0 && sub.command() == byhand.Deploy {
+		if i >= 0 && sub.cause == transition.Deploy {
 			// What a deploy leaves is in the files now, unless the client has taken it from the service.
 			isInFiles := func(c byhand.Change) bool { return !c.IsImage() || !sub.Services[i].HasLiveImage }
 			kept = slices.DeleteFunc(kept, isInFiles)

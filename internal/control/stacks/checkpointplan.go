@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -113,7 +114,7 @@ func (s *submission) planCheckpoint(
 	if change == cluster.SameProgram || snap.Preview(s.stack) != nil || !snap.ManagersSupport(cluster.Level6) {
 		return nil
 	}
-	if !s.rules().takesCheckpoint {
+	if s.cause.GoesBack() {
 		s.noteIgnoredLabels(snap, specs, change)
 		return nil
 	}
@@ -270,7 +271,7 @@ func describeSkipped(group string) string { return "Goes on without a checkpoint
 // noteIgnoredLabels says in the plan of a rollback that it takes none of the checkpoints that labels require. It must
 // work when a disk is full, and must not hide the checkpoint from before the release that it undoes.
 func (s *submission) noteIgnoredLabels(snap *store.Snapshot, specs rollout.Specs, change cluster.ProgramChange) {
-	if s.kind != kindRollback || change != cluster.NewCode {
+	if s.cause != transition.StackRollback || change != cluster.NewCode {
 		return
 	}
 

@@ -63,7 +63,7 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 // repeatMigrations makes a deploy run a service's migrations although its spec stays, if the data may lack them.
 func (s *submission) repeatMigrations(c *cluster.ServiceChange) {
 	isMigrator := c.IsAwaited || rollout.HasMigrationHooks(c.Spec)
-	if s.whyMigrate == "" || s.kind != kindDeploy || !isMigrator {
+	if s.whyMigrate == "" || !s.cause.IsDeploy() || !isMigrator {
 		return
 	}
 

@@ -30,7 +30,7 @@ func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, writte
 	for _, name := range slices.Sorted(maps.Keys(h.services)) {
 		known := h.services[name]
 		spec, exists := written[name]
-		if known.WasPruned && !exists && s.command().KeepsExistence() {
+		if known.WasPruned && !exists && byhand.KeepsExistence(s.cause) {
 			s.carried.pruned = append(s.carried.pruned, name)
 			if _, isRecorded := recorded[name]; !isRecorded {
 				recorded[name] = *known.Deployed
@@ -43,7 +43,7 @@ func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, writte
 		}
 
 		// A client passes the service's image on if the file names the same image as at the last deploy.
-		if keepsOtherImage(snap, known.Live, &own) && !s.goesBack() {
+		if keepsOtherImage(snap, known.Live, &own) && !s.cause.GoesBack() {
 			own = byhand.WithImageOf(known.Deployed, &own)
 			recorded[name] = own
 			s.warnOfKeptCode(name)

@@ -72,7 +72,7 @@ func (d draft) takeBackImageVariables(ctx context.Context, sub *submission) erro
 	}
 
 	note := describeReturnOfVariables(changes, number)
-	if sub.kind == kindRestore {
+	if sub.cause.ReplacesData() {
 		sub.restoreNotes = append(slices.Clip(sub.restoreNotes), note)
 	} else {
 		sub.note("%s", note)

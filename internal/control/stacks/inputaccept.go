@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -28,7 +29,7 @@ func (d draft) settleInputs(ctx context.Context, sub *submission) error {
 	// Git deployments and image updates run with no admin present, and a Git deployment stores its --allow.
 	who, _ := roles.PersonFrom(ctx)
 	kind := ""
-	if who.Via != "git" && sub.kind != kindImageUpdate {
+	if who.Via != "git" && sub.cause != transition.ImageUpdate {
 		kind = nameAcceptance(sub.inputs)
 	}
 	isAccepted := kind != "" && slices.Contains(sub.Allow, kind)

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -46,7 +47,7 @@ func (d draft) findInputs(ctx context.Context, sub *submission, m handMerge, bef
 	after := d.snapshot()
 	hasPlaceholders := d.m.IsFork() && sub.IsUnfinished // they would look like changes of host folders
 	isRestricted := !actsAsAdmin(ctx) || after.Preview(sub.stack) != nil
-	if hasPlaceholders || isRestricted || sub.kind == kindComparison {
+	if hasPlaceholders || isRestricted || sub.cause == transition.Comparison {
 		return
 	}
 
@@ -198,7 +199,7 @@ func (s *submission) findObjects(before, after *store.Snapshot, spec *swarm.Serv
 		kind, id := o.Record.Kind(), o.Record.Key()
 		version := fmt.Sprint(kind, " ", id)
 		if _, existed := findObject(before, kind, id); !existed {
-			if s.kind == kindRestore {
+			if s.cause.ReplacesData() {
 				continue // the service had it when the backup was made
 			}
 

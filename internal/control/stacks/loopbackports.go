@@ -7,6 +7,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // A user can answer that a database's port is only for 127.0.0.1, although the files publish it to anyone. The stack
@@ -21,7 +22,7 @@ func (s *submission) bindLoopbackPorts(snap *store.Snapshot) error {
 	}
 
 	// Other submissions have the swarm's own specs, which may have been opened by hand.
-	if s.kind == kindDeploy || s.kind == kindRollback {
+	if s.cause.IsDeploy() || s.cause == transition.StackRollback {
 		for _, port := range kept {
 			s.bindToLoopback(port)
 		}
@@ -64,7 +65,7 @@ func (s *submission) bindToLoopback(port cluster.ServicePort) {
 // open already has been asked about, or may have clients.
 func (s *submission) findNewlyOpenDatabases(snap *store.Snapshot) (found []shoalapi.OpenDatabase) {
 	canKeepAnswer := snap.HasLevel(cluster.Level7) || snap.MayTakeLevel(cluster.Level7)
-	if s.kind != kindDeploy || !canKeepAnswer {
+	if !s.cause.IsDeploy() || !canKeepAnswer {
 		return nil
 	}
 

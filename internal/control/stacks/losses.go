@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // maxInputsSize bounds the bytes of the inputs in a stack's record, which every move of a rollout writes.
@@ -68,7 +69,7 @@ func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.P
 // is the cluster state without the submission, and d has all of it.
 func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.Snapshot, specs rollout.Specs) error {
 	// An image update changes only digests, and a comparison nothing.
-	if sub.kind == kindImageUpdate || sub.kind == kindComparison {
+	if sub.cause == transition.ImageUpdate || sub.cause == transition.Comparison {
 		return nil
 	}
 
@@ -89,12 +90,12 @@ func (d draft) checkLosses(ctx context.Context, sub *submission, before *store.S
 
 	// Scripts rely on a rollback to go through, so only protection refuses one.
 	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow}
-	rules.RefusesSevere = !sub.OnlyWarns && sub.kind == kindDeploy
+	rules.RefusesSevere = !sub.OnlyWarns && sub.cause.IsDeploy()
 	asks := newestBehavior(deployed).AsksAboutLosses || newestBehavior(specs).AsksAboutLosses
 	rules.Asks = asks && before.Preview(sub.stack) == nil
 
 	// Clients of 0.4.0 also plan with placeholders for mounts, but do not say so. They send no inputs.
-	isOlderClient := sub.kind == kindDeploy && sub.Inputs == nil
+	isOlderClient := sub.cause.IsDeploy() && sub.Inputs == nil
 	mayLackMounts := d.m.IsFork() && (sub.IsUnfinished || isOlderClient)
 	found := losses.Compare(losses.Derive(had), losses.Derive(has))
 	for _, loss := range sub.adaptLosses(found, before, d.snapshot()) {

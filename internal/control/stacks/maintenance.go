@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -201,7 +202,7 @@ func checkPageRoom(ctx context.Context, snap *store.Snapshot) error {
 
 // warnOfMaintenance says that a submission leaves its stack in maintenance.
 func (s *submission) warnOfMaintenance(snap *store.Snapshot) {
-	if snap.Maintenance(s.stack) != nil && s.kind != kindComparison {
+	if snap.Maintenance(s.stack) != nil && s.cause != transition.Comparison {
 		s.warn("stack %s stays in maintenance until you run 'shoal stack maintenance --off %[1]s'", s.stack)
 	}
 }

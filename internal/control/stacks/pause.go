@@ -8,9 +8,9 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/byhand"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // pauseUpdates keeps Git and new images from undoing a restore. The caller writes the stack.
@@ -48,7 +48,7 @@ func describePause(snap *store.Snapshot, stack string, specs rollout.Specs) (lin
 // resumeImageUpdates ends a pause of the stack's image updates if the submission is a deploy. A change of
 // variables is not about images.
 func (d draft) resumeImageUpdates(sub *submission, stack *cluster.Stack) {
-	if sub.kind != kindDeploy || sub.command() == byhand.VariableChange {
+	if sub.cause != transition.Deploy {
 		return
 	}
 

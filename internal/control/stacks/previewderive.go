@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/derive"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -17,7 +18,7 @@ import (
 func (d draft) derivePreview(sub *submission) {
 	snap := d.snapshot()
 	p := snap.Preview(sub.stack)
-	if p == nil || sub.kind == kindComparison {
+	if p == nil || sub.cause == transition.Comparison {
 		return
 	}
 

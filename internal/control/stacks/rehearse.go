@@ -38,7 +38,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		return nil, err
 	}
 
-	if sub.kind == kindDeploy {
+	if sub.cause.IsDeploy() {
 		keepBehavior(d.snapshot(), sub)
 	}
 	for i := range sub.Services {
@@ -67,7 +67,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		var firstErr error
 		for _, name := range waiting {
 			c := &cluster.ServiceChange{Name: name, Spec: cluster.CloneSpec(new(all[name])), Login: logins[name]}
-			c.IsAwaited = awaited[name] && sub.rules().runsHooks
+			c.IsAwaited = awaited[name] && !sub.cause.GoesBack()
 			c.SingleFiles = singleFiles[name]
 
 			err := firstErr
@@ -167,7 +167,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 				ID:      s.ID,
 				Before:  before,
 				Login:   login,
-				Returns: r.IsStaged && sub.rules().mayBeUndone,
+				Returns: r.IsStaged,
 			})
 		case !r.IsStaged && len(submitted) > 0 && s.Spec.Labels[cluster.LabelReading] != "":
 			// It would bring the reading "compose" back at the next deploy.

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 // RestoreStack takes a stack's services and volumes back to a restore point; see [shoalapi.PathStackRestore].
@@ -149,11 +150,15 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restore.Request
 	sub := &submission{
 		stack:        stack,
 		origin:       p.Origin,
-		kind:         kindRestore,
+		cause:        transition.RollbackWithData,
 		parsedBySpec: revision.ParsedBySpec,
 		restore:      r,
 		dataMark:     &p.DataMark,
 	}
+	if r.Backup != nil {
+		sub.cause = transition.Restore
+	}
+
 	sub.out.RolledBackTo = p.Number
 	sub.Allow, sub.ListsLosses, sub.Prune = r.Allow, r.OnlyPlans, true
 	sub.Files, sub.Attachments, sub.Commit = revision.Files, revision.Attachments, revision.Commit
@@ -187,12 +192,12 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restore.Request
 func (s *submission) checkNotRestoring(snap *store.Snapshot) error {
 	stack, _ := store.Get[*cluster.Stack](snap, s.stack)
 	switch active := stack.ActiveRestore(); {
-	case active == nil || s.kind == kindComparison:
+	case active == nil || s.cause == transition.Comparison:
 		return nil
 	case stack.IsStoppedForRestore():
 		return refusal("stack %s is stopped while its data is restored: wait for that.\n"+
 			"If a volume's node is lost for good, 'shoal volume forget' ends the restore", s.stack)
-	case active.Phase == cluster.PhaseFetching && s.kind != kindRestore:
+	case active.Phase == cluster.PhaseFetching && !s.cause.ReplacesData():
 		return refusal("stack %s is being restored, so nothing was changed: wait for that.\n"+
 			"To cancel the restore: shoal volume move --cancel %s", s.stack, active.Volumes[0].Name)
 	}
@@ -201,7 +206,7 @@ func (s *submission) checkNotRestoring(snap *store.Snapshot) error {
 
 // prepareRestore writes what the specs of a restore need. It does nothing for other submissions.
 func (d draft) prepareRestore(ctx context.Context, sub *submission) error {
-	if sub.kind != kindRestore {
+	if !sub.cause.ReplacesData() {
 		return nil
 	}
 
@@ -225,7 +230,7 @@ func (s *submission) planRestore(
 	snap, rehearsed *store.Snapshot,
 	changes *cluster.Rollout,
 ) (*cluster.DataRestore, error) {
-	if s.kind != kindRestore {
+	if !s.cause.ReplacesData() {
 		return nil, nil
 	}
 
@@ -247,7 +252,7 @@ func (s *submission) planRestore(
 
 // beginRestore has the nodes fetch the data of a restore. It does nothing for other submissions.
 func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster.Stack) {
-	if sub.kind != kindRestore {
+	if !sub.cause.ReplacesData() {
 		return
 	}
 
@@ -271,7 +276,7 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 
 // beginMoves writes the records of a restore's volumes, with their moves. It does nothing for other submissions.
 func (d draft) beginMoves(sub *submission) {
-	if sub.kind != kindRestore || sub.restore.OnlyPlans {
+	if !sub.cause.ReplacesData() || sub.restore.OnlyPlans {
 		return
 	}
 
@@ -287,7 +292,7 @@ func (d draft) beginMoves(sub *submission) {
 // adaptLosses returns what a restore takes away, given the losses of its specs alone. before is the cluster state
 // without the restore, and after has its secrets.
 func (s *submission) adaptLosses(found []losses.Loss, before, after *store.Snapshot) []losses.Loss {
-	if s.kind != kindRestore {
+	if !s.cause.ReplacesData() {
 		return found
 	}
 

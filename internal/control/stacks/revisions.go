@@ -223,8 +223,8 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	stack.Outcomes = listOutcomes(snap, stack)
 	if config, ok := store.Get[*cluster.Config](snap, stack.Latest().ID); ok {
 		latest := readRevision(config)
-		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) && sub.kind != kindRestore {
-			if sub.kind == kindDeploy {
+		if maps.EqualFunc(latest.Services, r.Services, control.SameSpec) && !sub.cause.ReplacesData() {
+			if sub.cause.IsDeploy() {
 				d.refreshSources(ctx, sub, config, r)
 			}
 			return false, nil
@@ -232,10 +232,10 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 
 		closeOutcome(snap, stack, latest, view)
 		r.FollowsFailure = !stack.Latest().WasLive && !stack.Latest().WasWritten
-		if !sub.goesBack() {
+		if !sub.cause.GoesBack() {
 			r.ParsedBySpec = slices.Concat(r.ParsedBySpec, latest.ParsedBySpec)
 		}
-		if sub.kind == kindImageUpdate {
+		if sub.cause == transition.ImageUpdate {
 			r.Files, r.Attachments, r.Commit = latest.Files, latest.Attachments, latest.Commit
 			r.Variables = latest.Variables
 		}

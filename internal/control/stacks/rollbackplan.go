@@ -9,13 +9,14 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/restore"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
 // planRollback says which revisions a plain rollback undoes, and has the user asked before it starts code on data that
 // this code has never run with. It does nothing for other submissions.
 func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
-	if s.kind != kindRollback {
+	if s.cause != transition.StackRollback {
 		return
 	}
 

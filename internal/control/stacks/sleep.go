@@ -107,7 +107,7 @@ func checkSleep(before, snap *store.Snapshot, sub *submission) error {
 	for spec := range maps.Values(sub.specs()) {
 		hasSleeper = hasSleeper || cluster.MaySleep(&spec)
 	}
-	if !hasSleeper || sub.kind != kindDeploy {
+	if !hasSleeper || !sub.cause.IsDeploy() {
 		return nil
 	}
 

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -46,9 +47,9 @@ func (c *Controller) RollBackStack(
 		return nil, invalidArgument("%s", err)
 	}
 
-	sub := &submission{stack: stack, kind: kindRollback, parsedBySpec: revision.ParsedBySpec}
+	sub := &submission{stack: stack, cause: transition.StackRollback, parsedBySpec: revision.ParsedBySpec}
 	if r.IsExact {
-		sub.kind = kindComparison
+		sub.cause = transition.Comparison
 	}
 
 	sub.out.RolledBackTo = cluster.RevisionNumber(&config.Spec)
@@ -86,7 +87,7 @@ func (c *Controller) RollBackStack(
 func (s *submission) warnOfSameRelease(snap *store.Snapshot, stack *cluster.Stack) {
 	target, latest := s.out.RolledBackTo, stack.Latest().Number
 	hasCurrentVariables := s.BasedOn != 0
-	if s.kind != kindRollback || !hasCurrentVariables || target == latest {
+	if s.cause != transition.StackRollback || !hasCurrentVariables || target == latest {
 		return
 	}
 

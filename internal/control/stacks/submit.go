@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -29,8 +30,8 @@ type submission struct {
 	parsedBySpec []string
 
 	// Except in a deploy, the specs are the swarm's own: they have their references' IDs.
-	kind submissionKind
-	// restore is set for [kindRestore].
+	cause transition.Cause
+	// restore is set if the cause replaces data.
 	restore *restore.Request
 	// restoreNotes go into the plan of a restore.
 	restoreNotes []string
@@ -97,9 +98,12 @@ func (c *Controller) SubmitStack(
 	who, _ := roles.PersonFrom(ctx)
 	sub := &submission{
 		Submission: r,
-		kind:       kindDeploy,
+		cause:      transition.Deploy,
 		stack:      stack,
 		origin:     who.Name,
+	}
+	if r.BasedOn != 0 {
+		sub.cause = transition.VariableChange
 	}
 	if r.Commit != nil {
 		sub.origin = "commit " + r.Commit.ShortID()
@@ -245,7 +249,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return err
 	}
 
-	if sub.kind != kindComparison {
+	if sub.cause != transition.Comparison {
 		sub.keepEqualVersions(d.snapshot())
 	}
 	merge := d.keepChangesByHand(ctx, sub)

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/transition"
 )
 
 const (
@@ -46,7 +47,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 			return failed(i, err)
 		}
 	}
-	if sub.kind == kindImageUpdate { // it acts as an admin, on specs that an operator may have written
+	if sub.cause == transition.ImageUpdate { // it acts as an admin, on specs that an operator may have written
 		return nil
 	}
 
@@ -107,7 +108,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 func (s *submission) checkPlatform(snap *store.Snapshot, spec *swarm.ServiceSpec, old *cluster.Service) error {
 	switch mismatch := control.DescribePlatformMismatch(snap, spec, old); {
 	case mismatch == "":
-	case s.RunsJobs, s.goesBack(), isScaledToZero(spec), spec.Mode.Global != nil && old == nil:
+	case s.RunsJobs, s.cause.GoesBack(), isScaledToZero(spec), spec.Mode.Global != nil && old == nil:
 		s.warn("%s", mismatch)
 	default:
 		return refusal("%s", mismatch)

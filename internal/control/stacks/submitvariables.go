@@ -24,7 +24,7 @@ import (
 const maxGeneratedSecrets = 50
 
 // isFromFiles reports whether a client has made the specs from Compose files, so that the swarm must complete them.
-func (s *submission) isFromFiles() bool { return s.kind == kindDeploy || s.BasedOn != 0 }
+func (s *submission) isFromFiles() bool { return s.cause.IsDeploy() || s.BasedOn != 0 }
 
 // storeVariables checks that the client has read the current variables, and writes the submission's change of them.
 func (d draft) storeVariables(ctx context.Context, sub *submission) error {

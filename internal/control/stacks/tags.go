@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/tagcheck"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -139,7 +140,7 @@ func (c *Controller) submitTags(
 		}
 	}
 
-	sub := &submission{stack: stack, kind: kindImageUpdate, plannedOn: services}
+	sub := &submission{stack: stack, cause: transition.ImageUpdate, plannedOn: services}
 	sub.PlannedOn = new(latestNumber(snap, stack))
 	sub.origin = imageUpdateOrigin + text.List(slices.Sorted(maps.Keys(digests)))
 	for _, s := range services {

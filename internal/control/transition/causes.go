@@ -9,13 +9,21 @@ import (
 	"shoal.dev/shoal/internal/control/losses"
 )
 
-// Cause is why a service returns to an earlier spec.
+// Cause is why a service gets another spec. This is the one list of them. Three packages act on a cause: this one says
+// what stays when a service goes back, byhand which changes by hand a revision keeps, and stacks how it rolls out.
 type Cause int
 
-// The causes. A person asks for the last two, and the others are automatic.
+// The first group gives a service a new spec. The second takes it back automatically, and the third at a person's word.
 const (
-	// Forward is no return at all.
+	// Forward is an update of one service. It also stands for the next three in a [Request].
 	Forward Cause = iota
+	// Deploy comes from a client's files, or from Git.
+	Deploy
+	// VariableChange is a deploy of the live revision's stored files with other values, as by `env set`.
+	VariableChange
+	// ImageUpdate is an automatic image update.
+	ImageUpdate
+
 	// FailedRevision is the undo of a stack's rollout.
 	FailedRevision
 	// FailedUpdate is a service's own failure action after its new replicas have failed.
@@ -24,11 +32,27 @@ const (
 	FailedTrial
 	// Withdrawal takes from a service a template that it had only for its hooks or canaries, when its revision ends.
 	Withdrawal
+
 	// ServiceRollback is `service rollback`, as in Docker.
 	ServiceRollback
-	// StackRollback is `stack rollback` and a stack's restore. Package stacks chooses their specs.
+	// StackRollback is `stack rollback`. It also stands for the next three in a [Request].
 	StackRollback
+	// RollbackWithData also takes the volumes back, to data on their nodes.
+	RollbackWithData
+	// Restore takes them back to backups.
+	Restore
+	// Comparison is the dry run of a rollback that only shows differences.
+	Comparison
 )
+
+// IsDeploy reports whether a client has made new specs from Compose files.
+func (c Cause) IsDeploy() bool { return c == Deploy || c == VariableChange }
+
+// GoesBack reports whether the spec is an earlier one.
+func (c Cause) GoesBack() bool { return c > ImageUpdate }
+
+// ReplacesData reports whether the stack's volumes go back too.
+func (c Cause) ReplacesData() bool { return c == RollbackWithData || c == Restore }
 
 // rule says what stays as it is when a service goes back.
 type rule struct {
@@ -40,14 +64,12 @@ type rule struct {
 	keepsRestrictions bool
 }
 
-// rules is the table of the ways back. A person's rollback keeps nothing here: the check for losses judges it.
+// rules is the table of the automatic ways back. A person's rollback has no row: the check for losses judges it.
 var rules = map[Cause]rule{
-	FailedRevision:  {keepsRestrictions: true, keepChangesByHand: keepClosed},
-	FailedUpdate:    {keepsPorts: true, keepsRestrictions: true},
-	FailedTrial:     {keepsPorts: true, keepsRestrictions: true},
-	Withdrawal:      {keepsPorts: true, keepChangesByHand: keepChangedExposure},
-	ServiceRollback: {},
-	StackRollback:   {},
+	FailedRevision: {keepsRestrictions: true, keepChangesByHand: keepClosed},
+	FailedUpdate:   {keepsPorts: true, keepsRestrictions: true},
+	FailedTrial:    {keepsPorts: true, keepsRestrictions: true},
+	Withdrawal:     {keepsPorts: true, keepChangesByHand: keepChangedExposure},
 }
 
 // Return is one service's way back.

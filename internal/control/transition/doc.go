@@ -18,7 +18,7 @@
 //
 // # Going back
 //
-// Each [Cause] has a row in one table, which says what stays as it is when a service goes back. A [Return] reads that
+// Each automatic [Cause] has a row in one table, which says what stays as it is when a service goes back. A [Return] reads that
 // table. The planners and a withdrawal then write the service with [GoBack]. The other causes pass the checks of a
 // request first, and so come through [Update].
 package transition

@@ -28,7 +28,7 @@ type Request struct {
 // Create gives a new service its update state. Of the request, only Back, MayHold and Now count.
 func Create(snap *store.Snapshot, s *cluster.Service, r Request) {
 	s.Held, s.UpdateStatus = nil, nil // an earlier attempt at the transaction may have set them
-	if r.Back == Forward && r.MayHold {
+	if !r.Back.GoesBack() && r.MayHold {
 		updateHold(snap, s, nil, r.Now)
 	}
 }
@@ -43,7 +43,7 @@ func Update(snap *store.Snapshot, s, old *cluster.Service, r Request) {
 	}
 
 	switch {
-	case r.Back != Forward:
+	case r.Back.GoesBack():
 		returnByRequest(s, old, r)
 	case r.MayHold:
 		updateHold(snap, s, old, r.Now)
