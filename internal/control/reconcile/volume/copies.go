@@ -108,8 +108,8 @@ func (b *planBuilder) rankForCopies(g *homes.Group, load map[string]int) []strin
 }
 
 // rankAmong returns the candidates that can keep copies of the group, best first. It prefers, in order, a node that
-// could run the tasks, has no disk fault, has copies already, is in another zone, and has few other copies. sound is
-// the number of those that meet the first two.
+// could run the tasks, has no disk fault, has copies already, is not paused, is in another zone, and has few other
+// copies. sound is the number of those that meet the first two.
 func (b *planBuilder) rankAmong(
 	candidates iter.Seq[*cluster.Node],
 	g *homes.Group,
@@ -139,7 +139,10 @@ func (b *planBuilder) rankAmong(
 		suits, sameZone := g.Suits(n), count(n.Zone() == home.Zone())
 		sound += count(suits && faults == 0)
 		nodes = append(nodes, n.ID)
-		keys[n.ID] = []int{count(!suits), count(faults > 0), -complete, -chosen, sameZone, load[n.ID]}
+
+		// A paused node takes no task in a failover. It keeps the copies that it has, since most pauses are short.
+		paused := count(n.Spec.Availability == swarm.NodeAvailabilityPause)
+		keys[n.ID] = []int{count(!suits), count(faults > 0), -complete, -chosen, paused, sameZone, load[n.ID]}
 	}
 
 	slices.SortStableFunc(nodes, func(x, y string) int { return slices.Compare(keys[x], keys[y]) })

@@ -238,3 +238,15 @@ func TestAStoppedDaemonLosesOnlyWhatIsUnderALease(t *testing.T) {
 		t.Error("--recover-after has not begun to count")
 	}
 }
+
+func TestAPausedNodeIsTheLastChoiceForACopy(t *testing.T) {
+	for _, paused := range []string{"a", "b", "c"} {
+		f := newFixture(t, "a", "b", "c")
+		plantest.Change(f.Swarm, paused, func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityPause })
+		f.deploy("db", 1, mounts("data"), protected("1", "1m"))
+
+		if got := f.volume().CopyOn; len(got) != 1 || got[0] == paused {
+			t.Errorf("got copies on %v, want one on a node that can take over, unlike %s", got, paused)
+		}
+	}
+}
