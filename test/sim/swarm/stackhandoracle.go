@@ -195,7 +195,8 @@ func classifyCommand(v verdict) stackCommand {
 func (u *stackUser) noteHandChanges(v verdict) {
 	for _, f := range listFields(v.state.live, v.after.live) {
 		value := v.after.live[f]
-		if value == v.state.live[f] || value == v.after.latestSpecs[f] || !v.after.live.hasService(f.service) {
+		isOfRevision := value == v.after.latestSpecs[f] || value == v.after.lastLiveSpecs[f]
+		if value == v.state.live[f] || isOfRevision || !v.after.live.hasService(f.service) {
 			continue
 		}
 

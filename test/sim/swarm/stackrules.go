@@ -240,7 +240,7 @@ func (u *stackUser) checkAdvice(v verdict, hasGoneBack bool) {
 	switch {
 	case strings.Contains(v.output, "unknown flag"), strings.Contains(v.output, "unknown command"):
 		u.reportf(ruleAdvice, "the advised %q is no command", advice)
-	case v.wasServed && hasGoneBack && !v.mayBeDamaged:
+	case v.wasServed && hasGoneBack && !v.mayBeDamaged && len(v.clients) == 1: // no restore was under way
 		u.reportf(ruleAdvice, "the advised %q has taken back rows that no failed release had reached", advice)
 	case v.wasServed && u.visitors.have(steadyVisits) && !u.awaitTrue(u.visitors.areServed):
 		u.reportf(ruleAdvice, "the advised %q has taken down a site that served", advice)
