@@ -184,13 +184,18 @@ func (h *History) newSetAsidePoint(e setAsideEntry, r shoalapi.StackRestore) (*P
 			continue
 		}
 
+		at := v.StoppedAt
+		if v.SetAside.Cause == cluster.SetAsideByRestore { // it has stopped the whole stack, so its volumes fit together
+			at = p.At
+		}
+
 		p.notes = append(p.notes, describeMoveBack(h.snap, v.record, v.Node)...)
 		p.volumes = append(p.volumes, pointVolume{
 			name:  v.record.Name,
 			id:    v.record.ID,
 			node:  v.Node,
 			aside: v,
-			at:    v.StoppedAt,
+			at:    at,
 			size:  v.size(),
 		})
 	}
