@@ -93,6 +93,8 @@ type ledger struct {
 	// back. Both are cleared once they have been compared.
 	losses []rowsAtTime
 	agreed []time.Time
+	// agreedEarlier has the agreements that have ended. Their rows may have been replaced before any program saw them.
+	agreedEarlier []time.Time
 	// restored has the earlier losses.
 	restored []rowsAtTime
 }
@@ -311,6 +313,7 @@ func (o *stackOracle) agreeToReplacedRows() {
 			for _, loss := range slices.Concat(l.restored, l.losses) {
 				l.agreed = append(l.agreed, loss.at.Add(-1))
 			}
+			l.agreed = append(l.agreed, l.agreedEarlier...)
 			l.agreed = append(l.agreed, time.Now()) // no program may have seen the replacement yet
 		}
 	})
@@ -338,7 +341,7 @@ func (o *stackOracle) checkLiveRows() (hasGoneBack bool) {
 		hasGoneBack = hasGoneBack || len(l.losses) > 0
 		l.restored, l.losses = append(l.restored, l.losses...), nil
 		if p != nil {
-			l.agreed = nil
+			l.agreedEarlier, l.agreed = append(l.agreedEarlier, l.agreed...), nil
 		}
 	}
 	return hasGoneBack

@@ -37,6 +37,11 @@ func (u *stackUser) checkRelease(v verdict) {
 		u.memory.liveAs[v.after.latest.ID] = now.whole
 	}
 
+	// Data can have run with what a failed revision has left of itself. A restore brings that back, and says so.
+	if !now.isWhole() && !u.mayLackRelease(v.after) && strings.Contains(joinLines(v.output), "which come back too") {
+		u.memory.hasUnknownChanges = true
+	}
+
 	isExcused := v.hasBadCode || u.isBlocked() || hasSleeper(u.world.snapshot()) || u.mayLackRelease(v.after)
 	if !now.isWhole() && !isExcused && !u.awaitTrue(func() bool { return u.observe().isWhole() }) {
 		u.reportf(ruleRelease, "the history calls revision %d live, but %s runs", v.after.latest.Number, now)
