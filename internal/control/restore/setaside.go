@@ -66,7 +66,7 @@ func (e setAsideEntry) takes(v setAsideVolume) bool {
 	return isAlike && !hasVolume && (isSameRestore || isNear)
 }
 
-// listSetAside returns the data that was set aside from a stack's volumes and that their nodes still have, oldest first.
+// listSetAside returns the data that was set aside from a stack's volumes and still exists, oldest first.
 func listSetAside(snap *store.Snapshot, stack *cluster.Stack) (entries []setAsideEntry) {
 	var all []setAsideVolume
 	for v := range store.List[*cluster.Volume](snap) {

@@ -184,7 +184,7 @@ func (r *cafeRun) undoBadRelease(step, victim string) {
 	r.write("cafe_data", 'x')
 	r.retryRequest(r.t, http.MethodPost, shoalapi.PathStackProtection.For("cafe"),
 		shoalapi.Protection{IsProtected: true})
-	r.repeatUntilLive(shoalapi.PathStackRestore, shoalapi.StackRestore{Allow: []string{shoalapi.AllowData}})
+	r.repeatUntilLive(shoalapi.PathStackRestore, shoalapi.StackRestore{To: 1, Allow: []string{shoalapi.AllowData}})
 	data, log := r.read("cafe_data", ""), r.read("cafe_log", "")
 	if !r.isRestored || len(data) < atRelease || !slices.Equal(data, log) {
 		r.t.Errorf("got %q and %q, want the same %d or more writes of version 1", data, log, atRelease)
