@@ -11,7 +11,8 @@ import (
 )
 
 func rollBackWithData(ctx context.Context, c *call) (string, error) {
-	err := c.restoreStack(ctx, shoalapi.StackRestore{Name: c.input.RestorePoint})
+	// A page that was loaded before an upgrade still sends a revision.
+	err := c.restoreStack(ctx, shoalapi.StackRestore{Name: c.input.RestorePoint, To: c.input.Revision})
 	return "Rolling back " + c.target.name + " with its data", err
 }
 
