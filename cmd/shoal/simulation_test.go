@@ -41,7 +41,7 @@ const (
 	historiesDir = "testdata/histories"
 	// ciShares is the number of shares of the walk, of which CI takes one. Without SHOAL_WALK, a test takes one of
 	// sampleShares.
-	ciShares, sampleShares = 16, 200
+	ciShares, sampleShares = 20, 250
 	// ciSeeds is how many random histories CI plays.
 	ciSeeds = 10
 )
