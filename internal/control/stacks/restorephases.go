@@ -138,7 +138,10 @@ func (d draft) rehearseChanges(ctx context.Context, stack *cluster.Stack) error 
 
 // finishRestore gives the stopped services their specs, and starts them once every node has its data in place.
 func (d draft) finishRestore(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
-	stack.Replaced = cmp.Or(stack.Rollout.Restore.Replaces, stack.Replaced)
+	if next := stack.Rollout.Restore.Replaces; next != nil {
+		d.recordReplacedData(stack)
+		stack.Replaced = next
+	}
 
 	hasMoved, trouble := d.makeMoves(ctx, stack, view, view.Moves(), room)
 	if hasMoved {

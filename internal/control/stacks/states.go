@@ -120,6 +120,22 @@ func (d draft) recordSetAside(stack *cluster.Stack) {
 	}
 }
 
+// recordReplacedData copies what [cluster.Stack.Replaced] says to the volumes, if a manager of version 0.6.0 has left
+// them without that record. The field has room for only one restore.
+func (d draft) recordReplacedData(stack *cluster.Stack) {
+	if !d.snapshot().ManagersSupport(cluster.Level8) {
+		return
+	}
+
+	for v := range store.List[*cluster.Volume](d.snapshot()) {
+		for i, f := range v.Former {
+			if data, ok := restore.FindReplacedRecord(stack, v.ID, f); ok && f.SetAside.Cause == "" {
+				d.editVolume(v.ID, func(v *cluster.Volume) { v.Former[i].SetAside = data })
+			}
+		}
+	}
+}
+
 // describeReplacedData returns what the stack's restore is about to set aside, for managers of version 0.6.0. It adds
 // what runs now to the stack's states. It returns nil once the swarm has no way back to that version.
 func describeReplacedData(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *cluster.ReplacedData {

@@ -239,6 +239,30 @@ func TestDataThatAnEarlierVersionSetAsideComesBack(t *testing.T) {
 	})
 }
 
+func TestWhatAnEarlierVersionReplacedOutlastsTheNextRestore(t *testing.T) {
+	afterBadRelease(t, func(r stackRig) {
+		r.failCafe(3, false)
+		r.restoreFully(shoalapi.StackRestore{To: 1})
+		r.forgetLevel8()
+		plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) {
+			s.Level, s.FounderLevel = cluster.Level7, cluster.Level7
+		})
+
+		r.restoreFully(shoalapi.StackRestore{To: 1})
+		r.wantTimeline(
+			"1",
+			"checkpoint: data of revision 1",
+			"2",
+			"checkpoint: data of revision 2",
+			"3",
+			"s_data@1: data of revision 2, set aside by a restore",
+			"4: rollback to 1 with data",
+			"s_data@2: data of revision 4, set aside by a restore",
+			"5: rollback to 1 with data",
+		)
+	})
+}
+
 func TestSetAsideDataKeepsItsRevision(t *testing.T) {
 	afterBadRelease(t, func(r stackRig) {
 		r.restoreFully(shoalapi.StackRestore{})
