@@ -38,6 +38,8 @@ type Point struct {
 	Revision cluster.Revision
 	deployed rollout.Specs
 	State    cluster.StackState
+	// KeptCode is the [cluster.Outcome.KeptCode] of the restore.
+	KeptCode map[string]string
 	// DataMark is the last migration that the revision's code needs.
 	DataMark cluster.DataMark
 	// LastSpecs has the last known specs of the services, whose restrictions count if the services are gone.
@@ -130,6 +132,33 @@ func (p *Point) adoptState(state cluster.StackState) {
 	if len(differences) > 0 {
 		p.notes = append(p.notes, fmt.Sprintf("The data ran with these changes to revision %d, which come back too: %s.",
 			p.Number, text.ListSome(differences, 10)))
+	}
+}
+
+// findKeptCode notes which of a point's services ran the code of a failed revision, which had stayed for their data.
+func (h *History) findKeptCode(p *Point) {
+	for name, ran := range p.State.Services {
+		code := cluster.CodeOf(&ran)
+		hasKeptIt := func(o cluster.Outcome) bool {
+			if config, exists := store.Get[*cluster.Config](h.snap, o.ID); exists && !o.WasLive {
+				return cluster.CodeOf(new(readSpecs(config)[name])) == code
+			}
+			return o.KeptCode[name] == code
+		}
+		if code == cluster.CodeOf(new(p.deployed[name])) || !slices.ContainsFunc(h.outcomes, hasKeptIt) {
+			continue
+		}
+
+		if p.KeptCode == nil {
+			p.KeptCode = map[string]string{}
+		}
+		p.KeptCode[name] = code
+	}
+
+	if len(p.KeptCode) > 0 {
+		names := text.List(slices.Sorted(maps.Keys(p.KeptCode)))
+		p.notes = append(p.notes, "The code of a failed revision ran with this data. "+
+			"It comes back in "+names+", and may fail again.")
 	}
 }
 

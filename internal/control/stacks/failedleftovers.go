@@ -26,6 +26,9 @@ func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, writte
 	if !snap.ManagersSupport(cluster.Level8) {
 		return
 	}
+	if s.restore != nil {
+		s.carried.code = maps.Clone(s.restore.Point.KeptCode)
+	}
 
 	for _, name := range slices.Sorted(maps.Keys(h.services)) {
 		known := h.services[name]

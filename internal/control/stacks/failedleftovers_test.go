@@ -79,3 +79,25 @@ func TestServiceThatAFailedRevisionHasPrunedIsNoChangeByHand(t *testing.T) {
 		}
 	})
 }
+
+func TestImageOfAFailedRevisionStaysKnownAfterARestore(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.releaseCafe(cafe(1), 0)
+		r.releaseCafe(cafe(2, withImage("v:2")), 1)
+		r.want("s_db.1=2 s_web.1=1")
+		r.releaseCafe(cafe(3, withImage("v:3")), 0)
+
+		// The second undo returns to the data of the first restore.
+		for i, request := range []shoalapi.StackRestore{{}, {Undo: true}, {Undo: true}} {
+			plan := r.restoreFully(request)
+			r.wantChanges(plan.ChangesByHand, "")
+			r.wantPending("")
+			if i != 1 {
+				r.wantMention(plan.Notes, "It comes back in s_db, and may fail again")
+				r.want("s_db.1=2 s_web.1=1")
+			}
+		}
+
+		r.wantMention(r.submitAll(cafe(1)).Warnings, "s_db returns to its earlier code")
+	})
+}
