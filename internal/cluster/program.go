@@ -19,10 +19,10 @@ type ProgramChange int
 const (
 	// SameProgram allows other limits, ports, placement and the like.
 	SameProgram ProgramChange = iota
-	// NewSettings is another command, environment, config, secret or single mounted file. That is more often a typo than
-	// an upgrade, but some images choose their version by a variable.
+	// NewSettings is another command, working directory, user, environment, config, secret, single mounted file or
+	// writable host folder. That is more often a typo than an upgrade, but some images choose their version by a variable.
 	NewSettings
-	// NewCode is another image, or other files in a mounted folder of the project.
+	// NewCode is another image, other files in a mounted folder of the project, or another read-only host folder.
 	NewCode
 )
 
@@ -32,7 +32,7 @@ func CompareProgram(before, after *swarm.TaskSpec, singleFiles ...string) Progra
 	a := cmp.Or(before.ContainerSpec, &swarm.ContainerSpec{})
 	b := cmp.Or(after.ContainerSpec, &swarm.ContainerSpec{})
 
-	filesA, filesB := mapMountedImages(a), mapMountedImages(b)
+	filesA, filesB := mapSources(a, MayHoldCode), mapSources(b, MayHoldCode)
 	hasSameFiles := maps.Equal(filesA, filesB)
 	for _, target := range singleFiles {
 		delete(filesA, path.Clean(target))
@@ -62,31 +62,40 @@ func (s *Stack) CompareProgramOf(serviceID string, before, after *swarm.TaskSpec
 	return CompareProgram(before, after, singleFiles...)
 }
 
-// CodeOf returns a text that identifies a service's image together with the files that it mounts from the project.
+// CodeOf returns a text that identifies a service's image together with its mounts that [MayHoldCode].
 func CodeOf(spec *swarm.ServiceSpec) string {
 	code := ImageOf(spec)
-	mounted := mapMountedImages(cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}))
+	mounted := mapSources(cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}), MayHoldCode)
 	for _, target := range slices.Sorted(maps.Keys(mounted)) {
 		code += " " + target + "=" + mounted[target]
 	}
 	return code
 }
 
-// mapMountedImages returns the images that a container mounts, by target. The files of a ./ mount reach a task that way.
-func mapMountedImages(c *swarm.ContainerSpec) map[string]string {
-	images := map[string]string{}
+// MayHoldCode reports whether a mount brings files that a program may run: those of a ./ mount, which reach a task as an
+// image, or a read-only folder of the host, such as /srv/releases/7.
+func MayHoldCode(m mount.Mount) bool {
+	return m.Type == mount.TypeImage || (m.Type == mount.TypeBind && m.ReadOnly && !IsSystemPath(path.Clean(m.Source)))
+}
+
+// mapSources returns the sources of a container's mounts that match, by target.
+func mapSources(c *swarm.ContainerSpec, matches func(mount.Mount) bool) map[string]string {
+	sources := map[string]string{}
 	for _, m := range c.Mounts {
-		if m.Type == mount.TypeImage {
-			images[path.Clean(m.Target)] = m.Source
+		if matches(m) {
+			sources[path.Clean(m.Target)] = m.Source
 		}
 	}
-	return images
+	return sources
 }
 
 func sameSettings(a, b *swarm.ContainerSpec) bool {
 	sameConfig := func(x, y *swarm.ConfigReference) bool { return x.ConfigName == y.ConfigName }
 	sameSecret := func(x, y *swarm.SecretReference) bool { return x.SecretName == y.SecretName }
+	isHostFolder := func(m mount.Mount) bool { return m.Type == mount.TypeBind && !IsSystemPath(path.Clean(m.Source)) }
 
-	return slices.Equal(a.Command, b.Command) && slices.Equal(a.Args, b.Args) && slices.Equal(a.Env, b.Env) &&
-		slices.EqualFunc(a.Configs, b.Configs, sameConfig) && slices.EqualFunc(a.Secrets, b.Secrets, sameSecret)
+	sameCommand := slices.Equal(a.Command, b.Command) && slices.Equal(a.Args, b.Args) && a.Dir == b.Dir && a.User == b.User
+	sameFiles := slices.EqualFunc(a.Configs, b.Configs, sameConfig) && slices.EqualFunc(a.Secrets, b.Secrets, sameSecret) &&
+		maps.Equal(mapSources(a, isHostFolder), mapSources(b, isHostFolder))
+	return sameCommand && sameFiles && slices.Equal(a.Env, b.Env)
 }

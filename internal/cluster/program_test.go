@@ -15,6 +15,8 @@ func TestCompareProgram(t *testing.T) {
 		return &swarm.TaskSpec{ContainerSpec: &container{Image: "app:1" + digest("a"), Mounts: []mount.Mount{
 			{Type: mount.TypeImage, Source: "files@sha256:01", Target: "/app"},
 			{Type: mount.TypeImage, Source: "files@sha256:02", Target: "/etc/app.conf"},
+			{Type: mount.TypeBind, Source: "/srv/releases/1", Target: "/code", ReadOnly: true},
+			{Type: mount.TypeBind, Source: "/srv/data", Target: "/data"},
 		}}}
 	}
 
@@ -26,6 +28,9 @@ func TestCompareProgram(t *testing.T) {
 		"another tag of the image": {func(c *container) { c.Image = "app:stable" + digest("a") }, SameProgram},
 		"a variable":               {func(c *container) { c.Env = []string{"VERSION=2"} }, NewSettings},
 		"the command":              {func(c *container) { c.Args = []string{"serve"} }, NewSettings},
+		"the working directory":    {func(c *container) { c.Dir = "/v2" }, NewSettings},
+		"a writable host folder":   {func(c *container) { c.Mounts[3].Source = "/srv/other" }, NewSettings},
+		"a read-only host folder":  {func(c *container) { c.Mounts[2].Source = "/srv/releases/2" }, NewCode},
 		"a config":                 {func(c *container) { c.Configs = []*swarm.ConfigReference{{}} }, NewSettings},
 		"a single mounted file":    {func(c *container) { c.Mounts[1].Source = "files@sha256:03" }, NewSettings},
 		"a mounted folder":         {func(c *container) { c.Mounts[0].Source = "files@sha256:03" }, NewCode},

@@ -18,7 +18,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -169,18 +168,18 @@ func WithImageOf(source, spec *swarm.ServiceSpec) swarm.ServiceSpec {
 	return newTree(spec).take(newTree(source), func(f field) bool { return f == imageField || f == platformsField })
 }
 
-// WithCodeOf is [WithImageOf], and also takes the files that either spec mounts from the project.
+// WithCodeOf is [WithImageOf], and also takes the mounts of either spec that may hold code.
 func WithCodeOf(source, spec *swarm.ServiceSpec) swarm.ServiceSpec {
 	fields := append(listCodeFields(source, spec), platformsField)
 	return newTree(spec).take(newTree(source), func(f field) bool { return slices.Contains(fields, f) })
 }
 
-// listCodeFields returns the image's field, and those of the mounts in which the specs have the project's files.
+// listCodeFields returns the image's field, and those of the specs' mounts that may hold code.
 func listCodeFields(specs ...*swarm.ServiceSpec) []field {
 	fields := []field{imageField}
 	for _, spec := range specs {
 		for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-			if m.Type == mount.TypeImage {
+			if cluster.MayHoldCode(m) {
 				fields = append(fields, mountsField.child(m.Target))
 			}
 		}
