@@ -2,6 +2,7 @@ package dataverdict
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -139,6 +140,23 @@ func listChangedData(t *cluster.Task, to *swarm.ServiceSpec) []string {
 	hadVisitors := !t.RunningAt.IsZero() || t.HasListener()
 	return slices.DeleteFunc(slices.Clone(t.Writes().Volumes), func(source string) bool {
 		return !hadVisitors && to != nil && !mountsSource(to, t, source)
+	})
+}
+
+// mayHaveRewritten reports whether a task may have done more than append text in a volume or a host folder to which the
+// tasks of a spec write too.
+func mayHaveRewritten(t *cluster.Task, spec *swarm.ServiceSpec) bool {
+	shared := slices.Collect(maps.Values(template.WrittenVolumes(spec)))
+	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+		if m.Type == mount.TypeBind && cluster.HoldsData(m) {
+			shared = append(shared, m.Source)
+		}
+	}
+
+	w := t.Writes()
+	return slices.ContainsFunc(t.Spec.ContainerSpec.Mounts, func(m mount.Mount) bool {
+		isRewritten := w == nil || (slices.Contains(w.Volumes, m.Source) && !slices.Contains(w.Appended, m.Source))
+		return cluster.HoldsData(m) && isRewritten && slices.Contains(shared, template.VolumeName(t, m.Source))
 	})
 }
 

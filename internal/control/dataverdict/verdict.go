@@ -54,8 +54,38 @@ type Verdict struct {
 
 // Judge returns the verdict on a service whose replicas have, or have had, another program than c.To.
 func Judge(snap *store.Snapshot, c Case) Verdict {
-	inForce := cmp.Or(c.Service.SpecInForce(), &c.Service.Spec)
-	if cluster.HasCompatibleData(inForce) || len(ListReturnedVolumes(snap, c.Stack, c.Service)) > 0 {
+	verdict := c.judgeOwnTasks(snap)
+	verdict.KeepsNewProgram = verdict.KeepsNewProgram || c.sharesChangedData(snap)
+	return verdict
+}
+
+// sharesChangedData reports whether the service's earlier code would write to files that another service has changed,
+// which stays for that reason. An example is a worker that has migrated the database file of its web service.
+func (c Case) sharesChangedData(snap *store.Snapshot) bool {
+	if c.To == nil || c.Stack == nil || c.Stack.Rollout == nil || !MayUpgradeData(c.Stack, c.Service.ID, c.To, c.inForce()) {
+		return false
+	}
+
+	for _, change := range c.Stack.Rollout.Changes {
+		s, exists := store.Get[*cluster.Service](snap, change.ID)
+		if !exists || s.ID == c.Service.ID || change.Spec == nil || change.Progress == cluster.ChangeWaits {
+			continue
+		}
+
+		other := Case{Stack: c.Stack, Service: s, To: change.Before}
+		runs, _ := other.listRuns(snap)
+		mayHaveChangedOurs := func(r run) bool { return r.isNewCode && mayHaveRewritten(r.Task, c.To) }
+		if slices.ContainsFunc(runs, mayHaveChangedOurs) && other.judgeOwnTasks(snap).KeepsNewProgram {
+			return true
+		}
+	}
+	return false
+}
+
+func (c Case) inForce() *swarm.ServiceSpec { return cmp.Or(c.Service.SpecInForce(), &c.Service.Spec) }
+
+func (c Case) judgeOwnTasks(snap *store.Snapshot) Verdict {
+	if cluster.HasCompatibleData(c.inForce()) || len(ListReturnedVolumes(snap, c.Stack, c.Service)) > 0 {
 		return Verdict{}
 	}
 

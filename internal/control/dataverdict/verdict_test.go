@@ -185,6 +185,35 @@ func TestWritesCountUnderAnySpellingOfTheVolume(t *testing.T) {
 	}
 }
 
+func TestAWriterStaysWithAnotherThatHasChangedItsVolume(t *testing.T) {
+	for name, c := range map[string]struct {
+		happen func(*release)
+		mount  mount.Mount
+		stays  bool
+	}{
+		"a changed file": {(*release).write, mount.Mount{Source: "data"}, true},
+		"another volume": {(*release).write, mount.Mount{Source: "other"}, false},
+		"a mere reader":  {(*release).write, mount.Mount{Source: "data", ReadOnly: true}, false},
+		"no change":      {func(*release) {}, mount.Mount{Source: "data"}, false},
+		"a common log": {func(r *release) {
+			r.appendText()
+			r.last().RunningAt, r.last().EndedAt = time.Unix(2, 0), time.Unix(100, 0)
+		}, mount.Mount{Source: "data"}, false},
+	} {
+		r, web := newRelease(newImage), newRelease(newImage)
+		c.happen(r)
+		c.mount.Type, c.mount.Target = mount.TypeVolume, "/data"
+		web.before.TaskTemplate.ContainerSpec.Mounts[0], web.after.TaskTemplate.ContainerSpec.Mounts[0] = c.mount, c.mount
+
+		snap, way := r.records(t)
+		way.Service, way.To = &cluster.Service{}, &web.before
+		way.Service.ID, way.Service.Spec = "web", web.after
+		if got := dataverdict.Judge(snap, way).KeepsNewProgram; got != c.stays {
+			t.Errorf("with %s, the other service stays: got %t, want %t", name, got, c.stays)
+		}
+	}
+}
+
 func TestTheSummaryHasOnlyEvidence(t *testing.T) {
 	type summary = dataverdict.Summary
 	files := []string{"/data/a"}

@@ -42,7 +42,8 @@ func (p *UndoPlan) addVerdict(name string, verdict dataverdict.Verdict) bool {
 		return false
 	}
 
-	p.Stayed, p.ChangedFiles = append(p.Stayed, name), append(p.ChangedFiles, verdict.Files...)
+	isNamed := func(file string) bool { return slices.Contains(p.ChangedFiles, file) }
+	p.Stayed, p.ChangedFiles = append(p.Stayed, name), append(p.ChangedFiles, slices.DeleteFunc(verdict.Files, isNamed)...)
 	if verdict.Obstacle != "" {
 		p.Obstacles = append(p.Obstacles, verdict.Obstacle)
 	}
