@@ -188,6 +188,9 @@ type Outcome struct {
 	// means that all those changes are appended text. Both are hints of [Level8].
 	LeftFiles       []string `json:",omitempty"`
 	HasOnlyAppended bool     `json:",omitempty"`
+	// HostFolders holds some of the host folders in which its tasks may have done more than append text. No checkpoint
+	// has those. It is a hint of [Level8].
+	HostFolders []string `json:",omitempty"`
 	// Connected names the services whose new tasks or hooks had opened a connection when it failed, in a stack where
 	// that may have reached data. It is a hint of [Level8].
 	Connected []string `json:",omitempty"`

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/mount"
@@ -164,7 +165,8 @@ func mayHaveRewritten(t *cluster.Task, spec *swarm.ServiceSpec) bool {
 // folder may contain another.
 func mountsSource(spec *swarm.ServiceSpec, t *cluster.Task, source string) bool {
 	c := cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
-	isHostFolder := len(source) > 0 && source[0] == '/'
 	isSameVolume := func(m mount.Mount) bool { return template.VolumeName(t, m.Source) == template.VolumeName(t, source) }
-	return isHostFolder || slices.ContainsFunc(c.Mounts, isSameVolume)
+	return isHostFolder(source) || slices.ContainsFunc(c.Mounts, isSameVolume)
 }
+
+func isHostFolder(source string) bool { return strings.HasPrefix(source, "/") }

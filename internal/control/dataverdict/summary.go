@@ -15,6 +15,7 @@ import (
 type Summary struct {
 	LeftFiles       []string
 	HasOnlyAppended bool
+	HostFolders     []string
 	Connected       []string
 	LeftDataAlone   bool
 }
@@ -60,7 +61,13 @@ func (sum *Summary) addWrites(t *cluster.Task, c *cluster.ServiceChange, returne
 			continue
 		}
 
-		sum.LeftDataAlone = false
+		switch isNamed := slices.Contains(sum.HostFolders, source); {
+		case !isHostFolder(source):
+			sum.LeftDataAlone = false
+		case !isNamed && !slices.Contains(w.Appended, source) && len(sum.HostFolders) < cluster.MaxChangedFiles:
+			sum.HostFolders = append(sum.HostFolders, source)
+		}
+
 		if !hasStayed {
 			sum.LeftFiles = addFiles(sum.LeftFiles, t)
 			sum.HasOnlyAppended = sum.HasOnlyAppended && slices.Contains(w.Appended, source)

@@ -226,6 +226,10 @@ func TestTheSummaryHasOnlyEvidence(t *testing.T) {
 		"the node has not looked": {func(r *release) { r.last().Notes = nil }, summary{}},
 		"text was appended":       {(*release).appendText, summary{LeftFiles: files, HasOnlyAppended: true}},
 		"a file has changed":      {(*release).write, summary{LeftFiles: files}},
+		"a host folder has changed": {func(r *release) {
+			r.write()
+			r.last().Writes().Volumes = []string{"/srv"}
+		}, summary{LeftFiles: files, HostFolders: []string{"/srv"}, LeftDataAlone: true}},
 		"the task has connected": {func(r *release) {
 			r.last().Writes().HasConnected, r.last().Writes().HasNotConnected = true, false
 		}, summary{Connected: []string{"app"}}},

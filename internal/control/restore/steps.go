@@ -120,7 +120,8 @@ func (h *History) findStepBack() (*stackCheckpoint, error) {
 	}
 
 	if target.Number == 0 {
-		return nil, fmt.Errorf("%s of stack %s failed, but left the data alone.\nThere is no data to take back",
+		return nil, fmt.Errorf("%s of stack %s failed, but left the volumes alone.\n"+
+			"There is no data that a checkpoint could take back",
 			listRevisions(failed), h.stack.ID)
 	}
 	if c := h.checkpoints.findBeforeFirstAttempt(target.Number); c != nil {

@@ -365,7 +365,7 @@ func (d draft) recordEvidence(stack *cluster.Stack) {
 	}
 
 	o, found := stack.Latest(), dataverdict.Summarize(d.snapshot(), stack)
-	o.Connected = addSorted(o.Connected, found.Connected...)
+	o.Connected, o.HostFolders = addSorted(o.Connected, found.Connected...), found.HostFolders
 	o.LeftFiles, o.HasOnlyAppended, o.LeftDataAlone = found.LeftFiles, found.HasOnlyAppended, found.LeftDataAlone
 }
 

@@ -63,5 +63,5 @@ func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, writte
 
 func (s *submission) warnOfKeptCode(service string) {
 	s.warn("%s keeps the code of a failed revision, which may have upgraded its data: "+
-		"to go back, run 'shoal stack rollback %s'", service, s.stack)
+		"to take code and data back, see 'shoal stack history %s'", service, s.stack)
 }

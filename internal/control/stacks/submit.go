@@ -383,7 +383,7 @@ func (d draft) begin(
 		return err
 	}
 
-	if !isNew {
+	if !isNew && len(r.Changes) == 0 {
 		sub.warnOfSameRelease(d.snapshot(), stack)
 	}
 
@@ -412,7 +412,7 @@ func (d draft) begin(
 	o.Migrated, o.KeptRestrictions, o.SetAside = nil, nil, nil
 	o.KeptCode, o.Pruned = sub.carried.code, sub.carried.pruned
 	r.FollowsUnsafeAttempt = !isNew && !o.WasLive && !o.LeftDataAlone && d.snapshot().ManagersSupport(cluster.Level8)
-	o.LeftFiles, o.HasOnlyAppended, o.LeftDataAlone = nil, false, false
+	o.LeftFiles, o.HostFolders, o.HasOnlyAppended, o.LeftDataAlone = nil, nil, false, false
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
 	d.beginRestore(ctx, sub, stack)

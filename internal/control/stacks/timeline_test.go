@@ -115,7 +115,7 @@ func TestEachRollbackWithDataGoesOneStepFurther(t *testing.T) {
 
 func TestGoingBackSkipsNoStep(t *testing.T) {
 	for want, change := range map[string]func(stackRig){
-		"revision 3 of stack s failed, but left the data alone": func(r stackRig) { r.failCafe(3, true) },
+		"revision 3 of stack s failed, but left the volumes alone": func(r stackRig) { r.failCafe(3, true) },
 		"no checkpoint from before revision 3.\nA deploy takes one only": func(r stackRig) {
 			r.submit(append(cafe(2).Services[:1], safePart("web", 2, migrating, dependingOn("db"), withReplicas(2)))...)
 		},

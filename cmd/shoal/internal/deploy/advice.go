@@ -58,7 +58,9 @@ func (r *rollout) advise(stack shoalapi.Stack, stuck []serviceView) string {
 	mayTryOldCode := slices.ContainsFunc(r.outcome.Stayed, isBroken) || len(overdue) > 0
 	onlyNewAreStuck := len(old) == 0 && len(unstarted) > 0
 	switch {
-	case command != "" && len(r.outcome.Stayed) > 0:
+	case r.outcome.Restore.IsDone: // a plain rollback would start other code on the restored data
+		lines = append(lines, "To undo this restore:\n  shoal stack rollback --with-data --undo "+r.stack, adviceToFixInstead)
+	case command != "" && len(r.outcome.Stayed) > 0 && len(r.outcome.HostFolders) == 0:
 		lines = append(lines, "To take the code and the data back:\n  "+command, adviceToFixInstead)
 	case stack.RollbackTarget > 0 && mayTryOldCode:
 		way := fmt.Sprintf("To return to revision %d anyway: shoal stack rollback %s", stack.RollbackTarget, r.stack)
@@ -161,6 +163,11 @@ func describeChangedData(o cluster.Outcome) (lines []string) {
 	case len(o.LeftFiles) > 0:
 		lines = append(lines, progress.Wrap("The new version has changed "+files+", and those changes stay.", ""))
 	}
+
+	if len(o.HostFolders) > 0 {
+		sentence := "Shoal cannot take " + text.List(o.HostFolders) + " back, because a host folder has no checkpoint."
+		lines = append(lines, progress.Wrap(sentence, ""))
+	}
 	return lines
 }
 
@@ -174,7 +181,7 @@ func describeReasonForData(o cluster.Outcome, command string) []string {
 	case len(o.Connected) > 0:
 		reason = subjectWithVerb(o.Connected, "has", "have") + " had a connection, and may have changed a database."
 		reason = progress.Wrap(reason, "") + "\nIf the data is damaged, take it back too:"
-	case len(o.LeftFiles) > 0:
+	case len(o.LeftFiles) > 0 && !o.LeftDataAlone: // otherwise the files are in a host folder
 		reason = "If the old version cannot use that data, take it back too:"
 	default:
 		return nil

@@ -82,3 +82,28 @@ func TestOnlyEvidenceLeadsToAdviceOnTheData(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceNamesOnlyAWayBackThatHelps(t *testing.T) {
+	web, files := []string{"web"}, []string{"/data/a"}
+	for name, c := range map[string]struct {
+		outcome  cluster.Outcome
+		isChosen bool
+		want     string
+	}{
+		"a changed host folder":                   {cluster.Outcome{Stayed: web, HostFolders: []string{"/srv"}}, true, "shop"},
+		"a log in a host folder":                  {cluster.Outcome{LeftFiles: files, HasOnlyAppended: true, LeftDataAlone: true}, true, ""},
+		"an earlier failure without a checkpoint": {cluster.Outcome{Stayed: web}, false, "--with-data --before 4 shop"},
+		"a failed restore":                        {cluster.Outcome{Restore: cluster.RestoreOutcome{IsDone: true}}, false, "--with-data --undo shop"},
+	} {
+		r := &rollout{stack: "shop", outcome: c.outcome}
+		r.outcome.Number, r.outcome.State, r.outcome.Service, r.outcome.WentBack = 4, cluster.RevisionFailed, "web", true
+
+		checkpoints := []shoalapi.StackCheckpoint{{Revision: 2, Before: 4, Option: "--to 2", IsChosen: c.isChosen}}
+		advice := r.advise(shoalapi.Stack{RollbackTarget: 2, Checkpoints: checkpoints}, nil)
+
+		_, rest, _ := strings.Cut(advice, "shoal stack rollback ")
+		if got, _, _ := strings.Cut(rest, "\n"); got != c.want {
+			t.Errorf("after %s: got\n%s\nwant a rollback with the arguments %q", name, advice, c.want)
+		}
+	}
+}

@@ -134,12 +134,24 @@ func (r *rollout) findCommandForData(stack shoalapi.Stack) string {
 		}
 	}
 
+	// An earlier failure may lack its checkpoint. If it went back, the site has served the data of this one.
+	if !isKnown && target.Before == r.outcome.Number && hasServedUntil(stack, target) {
+		return fmt.Sprintf("shoal stack rollback --with-data --before %d %s", target.Before, r.stack)
+	}
 	if !isKnown {
 		return ""
 	}
 
 	option := cmp.Or(target.Option, fmt.Sprint("--to ", target.Revision))
 	return fmt.Sprintf("shoal stack rollback --with-data %s %s", option, r.stack)
+}
+
+// hasServedUntil reports whether all revisions between a checkpoint's own and its deploy were rolled back completely.
+func hasServedUntil(stack shoalapi.Stack, c shoalapi.StackCheckpoint) bool {
+	return !slices.ContainsFunc(stack.Revisions, func(r shoalapi.StackRevision) bool {
+		isUndone := r.WentBack && len(r.Stayed) == 0
+		return r.Number > c.Revision && r.Number < c.Before && !isUndone
+	})
 }
 
 // wasLiveSince reports whether a later revision than the given one has been live.

@@ -333,7 +333,10 @@ func (s *Survey) Verdict() error {
 	switch {
 	case hasFailure && (s.RollbackTarget == 0 || isUndone): // a deploy, a rollback or a restore
 		return fmt.Errorf("stack %s has a failure: fix its cause and try again", s.name)
-	case hasFailure && len(latest.Stayed) > 0 && len(s.Checkpoints) > 0:
+	case latest.State == cluster.RevisionFailed && latest.Restore.IsDone:
+		return fmt.Errorf("stack %s has failed on its restored data: deploy a fix, or undo the restore:\n"+
+			"  shoal stack rollback --with-data --undo %[1]s", s.name)
+	case hasFailure && len(latest.Stayed) > 0 && len(s.Checkpoints) > 0 && len(latest.HostFolders) == 0:
 		return fmt.Errorf("stack %s has a failure, and the new version may have changed its data:\n"+
 			"fix it and deploy again, or take the code and the data back:\n"+
 			"  shoal stack rollback --with-data %[1]s", s.name)
