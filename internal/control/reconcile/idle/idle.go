@@ -303,6 +303,8 @@ func (b *planBuilder) planWaking(s stack) {
 			b.replanAt(b.env.Now.Add(reportInterval))
 		case svc.Sleep.Cause == sleep.ForBackup:
 			svc.Sleep.Phase, svc.Sleep.Since = sleep.BackingUp, b.env.Now
+		case b.snap.StackOf(svc).ActiveRestore() != nil: // it may have stopped the task, and requests must go on waiting
+			svc.Sleep, svc.Gap = nil, cluster.NewGap(&svc.Spec, b.env.Now)
 		default:
 			svc.Sleep = nil
 		}
