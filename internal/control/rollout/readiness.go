@@ -56,13 +56,11 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 
 	timeout := cluster.ReadyTimeout(c.Spec.Labels)
 	for _, t := range v.tasksOf(c.Name) {
-		// The task's own verdict may be older than a timeout that this revision has raised.
-		isOverdue := t.Finding != nil && t.Finding.IsOverdue && t.WantsToRun() && !t.Ended()
 		switch {
 		case v.isIdle(t) && t.WantsToRun() && !t.Ended() && v.hadTimeToStart(s):
 			cause := cmp.Or(t.Finding, &cluster.Finding{Message: "has not passed its health check"})
 			return v.Fail(c.Name, cause.Message+"; it has been idle for a minute")
-		case !isOverdue || !v.hasPassed(t.CreatedAt.Add(timeout)):
+		case !isOverdue(t), !v.hasPassed(t.CreatedAt.Add(timeout)): // this revision may have raised the timeout
 		case t.HasListener(): // a program opens its port after its migrations
 			return v.Fail(c.Name, t.Finding.Message)
 		default:
@@ -84,6 +82,11 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 		return v.Fail(c.Name, fmt.Sprintf("no node took its new task within %s: %s", timeout, reason))
 	}
 	return nil
+}
+
+// isOverdue reports whether a task still runs, although its node has found it unready for too long.
+func isOverdue(t *cluster.Task) bool {
+	return t.Finding != nil && t.Finding.IsOverdue && t.WantsToRun() && !t.Ended()
 }
 
 // isIdle reports whether a task that is not ready has stopped working toward that. A task with an outbound connection

@@ -362,7 +362,10 @@ func (v *View) IsMoving() bool {
 			waits := c.Progress != cluster.ChangeMade && v.findFormerWriter(c) != ""
 			s := v.services[c.Name]
 			isLeavingHold := s != nil && s.Held != nil && s.Held.Abandoned // until then, its failed hook is not listed
-			return waits || isLeavingHold || v.verdicts[c.Name].State == status.Updating
+
+			// The undo does not replace a task that was unready before the rollout, so its update may never end.
+			isUpdating := v.verdicts[c.Name].State == status.Updating && !slices.ContainsFunc(v.tasksOf(c.Name), isOverdue)
+			return waits || isLeavingHold || isUpdating
 		}
 		return v.isBusy(c) || c.Progress == cluster.ChangeMade && !v.hasFinished(c)
 	})

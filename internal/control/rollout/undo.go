@@ -98,6 +98,8 @@ func (v *View) Undo(t *Trouble) (plan UndoPlan) {
 			continue
 		case plan.addVerdict(c.Name, v.judgeData(c, c.Before)):
 			continue
+		case slices.Contains(v.stack.Latest().Stayed, c.Name) && c.Before != nil && HasTemplate(s, c.Before):
+			continue // it has stayed after an earlier attempt of this revision, so c.Before is the failed spec too
 		}
 
 		if way.To == nil { // the revision has created it

@@ -276,6 +276,31 @@ func TestFailureActionKeepsANewProgramAfterItsRolloutHasEnded(t *testing.T) {
 	})
 }
 
+func TestTheRetryOfAnUnreadyRevisionEnds(t *testing.T) {
+	withStallingTasks(t, "its task is never ready", func(r stackRig) {
+		r.submit(safePart("db", 1, mounting("data")))
+		r.submit(safePart("db", 2, mounting("data"), stalling))
+		r.leadPastReadyTimeout()
+		r.reportAs("s_db", swarm.TaskStateStarting, func(t *cluster.Task) {
+			t.Finding = &cluster.Finding{Kind: cluster.FindingHealthCheck, Message: "the cause", IsOverdue: true}
+			t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80")}}
+			t.Notes = cluster.NewTaskNotes(&cluster.Writes{Volumes: []string{"data"}}, nil)
+		})
+		r.wantFailure("1=superseded 2=failed", "the cause")
+
+		r.submit(safePart("db", 2, mounting("data"), stalling))
+		r.leadPastReadyTimeout()
+		if o := r.wantFailure("1=superseded 2=failed", "s_db"); !slices.Equal(o.Stayed, []string{"s_db"}) {
+			r.Errorf("got %+v, want that s_db has stayed", o)
+		}
+
+		// Another revision has the same task.
+		r.submit(safePart("db", 2, mounting("data"), stalling, labeled("a", "b")))
+		r.leadPastReadyTimeout()
+		r.wantFailure("1=superseded 2=failed 3=failed", "s_db")
+	})
+}
+
 func TestFailedImageUpdateKeepsItsProgramOnItsData(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		digest := "sha256:" + strings.Repeat("2", 64)
