@@ -170,7 +170,7 @@ func WithImageOf(source, spec *swarm.ServiceSpec) swarm.ServiceSpec {
 
 // WithCodeOf is [WithImageOf], and also takes the mounts of either spec that may hold code.
 func WithCodeOf(source, spec *swarm.ServiceSpec) swarm.ServiceSpec {
-	fields := append(listCodeFields(source, spec), platformsField)
+	fields := append(listCodeFields(source, spec), platformsField, fileImageField)
 	return newTree(spec).take(newTree(source), func(f field) bool { return slices.Contains(fields, f) })
 }
 

@@ -28,6 +28,7 @@ var (
 	portsField     = newField("EndpointSpec", "Ports")
 	imageField     = newField("TaskTemplate", "ContainerSpec", "Image")
 	mountsField    = newField("TaskTemplate", "ContainerSpec", "Mounts")
+	fileImageField = labelsField.child("com.docker.stack.image") // the image as the Compose file names it
 	platformsField = newField("TaskTemplate", "Placement", "Platforms")
 )
 

@@ -134,9 +134,6 @@ func (c Case) findWayToStartCopy(snap *store.Snapshot, runs []run) (way wayToSta
 
 	// All volumes of a start copy have the same time and the same error.
 	asked, _ := startCopy.Volumes[0].FindStartCopy(startCopy.ID)
-	if problem := startCopy.Volumes[0].CheckpointReport(startCopy.ID).Err; problem != "" {
-		return wayToStartCopy{obstacle: "The data of " + name + " cannot go back by itself: " + problem}
-	}
 
 	// The copy has whatever the tasks of a superseded revision have written.
 	first := slices.IndexFunc(runs, func(r run) bool { return !r.CreatedAt.Before(asked.AskedAt) })
@@ -146,6 +143,14 @@ func (c Case) findWayToStartCopy(snap *store.Snapshot, runs []run) (way wayToSta
 	}
 	runs = runs[first:]
 
+	written, hasConnected, isUnseen := sumUpUnseenWrites(runs)
+	if !isUnseen {
+		return wayToStartCopy{}
+	}
+	if problem := startCopy.Volumes[0].CheckpointReport(startCopy.ID).Err; problem != "" {
+		return wayToStartCopy{obstacle: "The data of " + name + " cannot go back by itself: " + problem}
+	}
+
 	for _, volume := range startCopy.Volumes {
 		hasMoved := volume.Moving != nil || (volume.LastMove != nil && !volume.LastMove.Since.Before(asked.AskedAt))
 		report := volume.CheckpointReport(startCopy.ID)
@@ -154,11 +159,6 @@ func (c Case) findWayToStartCopy(snap *store.Snapshot, runs []run) (way wayToSta
 			return wayToStartCopy{}
 		}
 		way.awaitsCopy = way.awaitsCopy || report.ID == ""
-	}
-
-	written, hasConnected, isUnseen := sumUpUnseenWrites(runs)
-	if !isUnseen {
-		return wayToStartCopy{}
 	}
 
 	way.isPossible, way.changed = true, StartCopy{ID: startCopy.ID, Service: c.Service.ID}

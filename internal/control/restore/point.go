@@ -135,9 +135,16 @@ func (p *Point) adoptState(state cluster.StackState) {
 	}
 }
 
-// findKeptCode notes which of a point's services ran the code of a failed revision, which had stayed for their data.
-func (h *History) findKeptCode(p *Point) {
-	for name, ran := range p.State.Services {
+// findKeptCode returns, by service, the code of failed revisions that had stayed for its data's sake in a state. The
+// state, which may be nil, differs from the revision with the given ID.
+func (h *History) findKeptCode(revisionID string, state *cluster.StackState) map[string]string {
+	revision, exists := store.Get[*cluster.Config](h.snap, revisionID)
+	if !exists || state == nil {
+		return nil
+	}
+
+	var kept map[string]string
+	for name, ran := range state.Services {
 		code := cluster.CodeOf(&ran)
 		hasKeptIt := func(o cluster.Outcome) bool {
 			if config, exists := store.Get[*cluster.Config](h.snap, o.ID); exists && !o.WasLive {
@@ -145,16 +152,32 @@ func (h *History) findKeptCode(p *Point) {
 			}
 			return o.KeptCode[name] == code
 		}
-		if code == cluster.CodeOf(new(p.deployed[name])) || !slices.ContainsFunc(h.outcomes, hasKeptIt) {
+		if code == cluster.CodeOf(new(readSpecs(revision)[name])) || !slices.ContainsFunc(h.outcomes, hasKeptIt) {
 			continue
 		}
 
-		if p.KeptCode == nil {
-			p.KeptCode = map[string]string{}
+		if kept == nil {
+			kept = map[string]string{}
 		}
-		p.KeptCode[name] = code
+		kept[name] = code
 	}
+	return kept
+}
 
+// describeData says whose data a restore point with this revision and state holds.
+func (h *History) describeData(number int, revisionID, stateID string) string {
+	switch {
+	case number == 0:
+		return "data of an unknown revision"
+	case len(h.findKeptCode(revisionID, h.stack.FindState(stateID))) > 0:
+		return fmt.Sprint("data of a failed release after revision ", number)
+	}
+	return fmt.Sprint("data of revision ", number)
+}
+
+// noteKeptCode notes which of a point's services ran the code of a failed revision.
+func (h *History) noteKeptCode(p *Point) {
+	p.KeptCode = h.findKeptCode(h.findOutcome(p.Number).ID, &p.State)
 	if len(p.KeptCode) > 0 {
 		names := text.List(slices.Sorted(maps.Keys(p.KeptCode)))
 		p.notes = append(p.notes, "The code of a failed revision ran with this data. "+

@@ -38,12 +38,8 @@ func (v setAsideVolume) size() int64 {
 }
 
 // summarize says what the data holds.
-func (v setAsideVolume) summarize() string {
-	summary := "data of an unknown revision, set aside"
-	if v.SetAside.Revision != 0 {
-		summary = fmt.Sprintf("data of revision %d, set aside", v.SetAside.Revision)
-	}
-
+func (h *History) summarize(v setAsideVolume) string {
+	summary := h.describeData(v.SetAside.Revision, v.SetAside.RevisionID, v.SetAside.State) + ", set aside"
 	switch v.SetAside.Cause {
 	case "":
 		return summary
@@ -197,7 +193,7 @@ func (h *History) newSetAsidePoint(e setAsideEntry, r shoalapi.StackRestore) (*P
 
 	p.Name, p.At = e[0].name(), e[0].StoppedAt
 	p.ID = fmt.Sprintf("%s@%d", e[0].record.ID, e[0].Epoch)
-	p.notes = slices.Insert(p.notes, 0, fmt.Sprintf("%s is the %s.", p.Name, e[0].summarize()))
+	p.notes = slices.Insert(p.notes, 0, fmt.Sprintf("%s is the %s.", p.Name, h.summarize(e[0])))
 	for _, v := range e {
 		if !homes.IsUp(h.snap, v.Node) && hasChoiceFor(r, v.record) {
 			continue
@@ -271,10 +267,12 @@ const maxOldData = 5
 
 // listOldData names the data that was set aside from a volume, and says what each set holds. The oldest is first.
 func listOldData(snap *store.Snapshot, stack string, v *cluster.Volume) (sets []string) {
-	for _, e := range listSetAside(snap, findStack(snap, stack)) {
+	h := &History{snap: snap, stack: findStack(snap, stack)}
+	h.outcomes = h.stack.Outcomes
+	for _, e := range listSetAside(snap, h.stack) {
 		for _, old := range e {
 			if old.record.ID == v.ID {
-				sets = append(sets, fmt.Sprintf("%s (%s)", old.name(), old.summarize()))
+				sets = append(sets, fmt.Sprintf("%s (%s)", old.name(), h.summarize(old)))
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func (h *History) Timeline() (timeline []shoalapi.TimelineEntry) {
 			Name:     nameCheckpoint(c.ID),
 			At:       shown.At,
 			Revision: c.Revision,
-			Summary:  fmt.Sprint("data of revision ", c.Revision),
+			Summary:  h.describeData(c.Revision, c.RevisionID, c.State),
 			Volumes:  shown.Volumes,
 			EndsAt:   shown.EndsAt,
 			IsChosen: c == chosen,
@@ -143,7 +143,7 @@ func (h *History) describeSetAside(e setAsideEntry) shoalapi.TimelineEntry {
 		Name:     e[0].name(),
 		At:       e[0].StoppedAt,
 		Revision: e[0].SetAside.Revision,
-		Summary:  e[0].summarize(),
+		Summary:  h.summarize(e[0]),
 	}
 	for _, v := range e {
 		entry.Volumes = append(entry.Volumes, shoalapi.RestoredVolume{
@@ -251,7 +251,7 @@ func (h *History) FindPoint(r shoalapi.StackRestore) (*Point, error) {
 		return nil, refusal("%v.\n%s", err, h.describeChoices())
 	}
 
-	h.findKeptCode(p)
+	h.noteKeptCode(p)
 	notes := h.describeUndoneRevisions(p)
 	if isStep := r.Name == "" && r.To == 0 && r.Before == 0 && !r.Undo; isStep && h.hasGoneBack() {
 		notes = append(notes, "The stack has gone back before. This goes one step further.")

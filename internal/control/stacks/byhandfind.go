@@ -117,9 +117,6 @@ func (h *handChanges) describeService(
 		switch {
 		case known.Deployed == nil:
 			known.Deployed = spec
-			if r.KeptCode[name] == cluster.CodeOf(&s.Spec) {
-				known.Leftovers, known.KeptNewCode = append(known.Leftovers, byhand.WithCodeOf(&s.Spec, spec)), true
-			}
 		case h.isAhead(r, name):
 		case slices.Contains(r.Stayed, name):
 			known.Leftovers = append(known.Leftovers, *spec)
@@ -137,6 +134,10 @@ func (h *handChanges) describeService(
 			restricted := cluster.CloneSpec(known.Deployed)
 			losses.KeepRestrictions(restricted, spec)
 			known.Leftovers = append(known.Leftovers, *restricted)
+		}
+
+		if r.KeptCode[name] == cluster.CodeOf(&s.Spec) {
+			known.Leftovers, known.KeptNewCode = append(known.Leftovers, byhand.WithCodeOf(&s.Spec, spec)), true
 		}
 	}
 	return known

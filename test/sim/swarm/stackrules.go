@@ -38,7 +38,8 @@ func (u *stackUser) checkRelease(v verdict) {
 	}
 
 	// Data can have run with what a failed revision has left of itself. A restore brings that back, and says so.
-	if !now.isWhole() && !u.mayLackRelease(v.after) && strings.Contains(joinLines(v.output), "which come back too") {
+	isMixed := !now.isWhole() && !u.mayLackRelease(v.after) && strings.Contains(v.output, "which come back too")
+	if isMixed || strings.Contains(v.output, "The code of a failed revision ran with this data") {
 		u.memory.hasUnknownChanges = true
 	}
 
