@@ -316,13 +316,13 @@ func (s *Store) Install(dir, name string, settings Settings, stamp Stamp) error 
 	if !validName.MatchString(name) {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "%q is not a valid name of a volume", name)
 	}
-	return s.install(dir, newInstalledEntry(name, settings, stamp))
+	return s.adoptFolder(dir, newInstalledEntry(name, settings, stamp))
 }
 
 // InstallAside is [Store.Install] for a copy of v's files, which gets the name that [Store.PutAside] would give to v.
 func (s *Store) InstallAside(dir string, v Info) (string, error) {
 	name, settings := s.freeAsideName(v.Name, v.Epoch), Settings{Labels: v.Labels, Mark: v.Mark}
-	return name, s.install(dir, newInstalledEntry(name, settings, Stamp{ID: v.ID, Epoch: v.Epoch}))
+	return name, s.adoptFolder(dir, newInstalledEntry(name, settings, Stamp{ID: v.ID, Epoch: v.Epoch}))
 }
 
 func newInstalledEntry(name string, settings Settings, stamp Stamp) *entry {
@@ -339,7 +339,7 @@ func newInstalledEntry(name string, settings Settings, stamp Stamp) *entry {
 	return e
 }
 
-func (s *Store) install(dir string, e *entry) error {
+func (s *Store) adoptFolder(dir string, e *entry) error {
 	err := errors.Join(os.Chmod(dir, 0o701), recordFormat.Write(filepath.Join(dir, recordFileName), e.record))
 	if err != nil {
 		return err
