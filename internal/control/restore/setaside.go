@@ -71,7 +71,7 @@ func listSetAside(snap *store.Snapshot, stack *cluster.Stack) (entries []setAsid
 		}
 
 		for _, f := range listFormerHomes(v) {
-			if !f.HandedOver && homes.KeepsOldData(v, f) {
+			if _, isMember := snap.Node(f.Node); isMember && !f.HandedOver && homes.KeepsOldData(v, f) {
 				all = append(all, completeRecord(snap, stack, setAsideVolume{v, f}))
 			}
 		}
