@@ -48,7 +48,7 @@ type appData struct {
 	downgraded   map[int]bool
 	// hasDeleted has the versions whose migration has deleted the rows. Whoever releases one agrees to that only once.
 	hasDeleted map[int]bool
-	// hasWritten has the versions that have changed data, apart from a log.
+	// hasWritten has the versions that have changed data, apart from a log before they were ready.
 	hasWritten map[int]bool
 	// isDamaged means that a release has done something to the data that a person may want to take back.
 	isDamaged bool
@@ -247,6 +247,12 @@ func (o *stackOracle) deleteRowsLocked(p *appProcess, code int) {
 // lacksMigrationLocked reports whether the schema is older than a version of the code.
 func (o *stackOracle) lacksMigrationLocked(code int) bool {
 	o.updateSchemaLocked()
+
+	// The schema of restored data is unknown until its database has started.
+	if len(o.data.ledgers[rowsPath].agreed) > 0 && o.app.hasDatabaseService() && o.findWriter(rowsPath) == nil {
+		return false
+	}
+
 	covers := func(migrated int) bool { return migrated >= code }
 	return o.app.hasMigration() && !slices.ContainsFunc(slices.Concat(o.data.schema, o.data.pending), covers)
 }

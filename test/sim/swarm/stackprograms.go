@@ -230,6 +230,9 @@ func (p *appProcess) run() {
 	if takesJobs || !strings.HasPrefix(p.service, "worker") {
 		p.listensOn.Store(int32(port))
 	}
+	if _, hasData := p.mounts[rowsPath]; hasData && p.oracle.app.has(logInVolume) { // once ready, its log counts too
+		p.oracle.editData(func(d *appData) { d.hasWritten[p.code] = true })
+	}
 	if p.isDoomed.Load() {
 		p.crashAfter(2500 * time.Millisecond)
 	}
