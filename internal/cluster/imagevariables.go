@@ -37,14 +37,14 @@ func (s VariableSet) Matches(had ImageVariable) bool {
 // ListImageChanges returns the image variables of a revision that a return to it must store.
 func (s VariableSet) ListImageChanges(use VariableUse) []ImageVariable {
 	return slices.DeleteFunc(slices.Clone(use.Images), func(had ImageVariable) bool {
-		// A pipeline that passes the tag in its shell must not find it stored, unless somebody has begun with that.
+		// A pipeline that passes the tag in its shell must not find it stored, unless a user has stored it before.
 		v, _ := s.Find(had.VariableID)
 		isStillLocal := slices.Contains(use.Local, had.VariableID) && v.ChangedIn <= use.Number
 		return isStillLocal || s.Matches(had)
 	})
 }
 
-// WithImageVariables returns the set with the values that some variables had, as one change by somebody.
+// WithImageVariables returns the set with the values that some variables had, as one change by the given user.
 func (s VariableSet) WithImageVariables(all []ImageVariable, by string, at time.Time) (VariableSet, error) {
 	if len(all) == 0 {
 		return s, nil

@@ -21,7 +21,7 @@ const (
 	// LabelOverlap, if true, lets several tasks and versions of a service write to one volume at once. That implies
 	// [LabelCompatible].
 	LabelOverlap = "shoal.data.overlap"
-	// LabelCompatible, if true, says that each version of a service can read the files that another has left. A failed
+	// LabelCompatible, if true, means that each version of a service can read the files that another has left. A failed
 	// release then goes back whatever it has written.
 	LabelCompatible = "shoal.data.compatible"
 )

@@ -184,7 +184,7 @@ func (p *checkpointPlan) choose(w *writtenVolume, v *cluster.Volume) (isDefault 
 	hasLevel := p.snap.HasLevel(cluster.Level7) || p.snap.MayTakeLevel(cluster.Level7)
 
 	switch report := v.HomeReport(); {
-	case p.wasRemoved && homes.IsLost(p.snap, v): // removing and deploying again is a way out of that loss
+	case p.wasRemoved && homes.IsLost(p.snap, v): // removing and deploying again recovers from that loss
 		return false, whyLost
 	case isLabelled && p.change == cluster.NewCode:
 		return false, ""

@@ -37,7 +37,7 @@ func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
 		return
 	}
 
-	// It is never refused, not even by protection: a rollback is the way out of a failure.
+	// It is never refused, not even by protection: a rollback is how a user recovers from a failure.
 	loss := shoalapi.Loss{Kind: shoalapi.AllowData, Text: risk, Verdict: shoalapi.LossAsks}
 	if slices.Contains(s.Allow, shoalapi.AllowData) {
 		loss.Verdict = shoalapi.LossWarns
