@@ -44,11 +44,12 @@ var limits = []limit{
 	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute", "internal/cluster/gap",
 		"internal/cluster/sleep"}},
 	// The client and shoal-aws use the API's paths and messages, and must stay light.
-	{"internal/cluster/shoalapi", []string{"internal/cluster", "internal/cluster/sleep"}},
+	{"internal/cluster/shoalapi", []string{"internal/cluster", "internal/cluster/sleep", "internal/cluster/intent"}},
+	{"internal/cluster/intent", []string{"internal/cluster", "internal/cluster/sleep"}},
 	{"internal/cluster/cloudinfo", []string{"internal/cluster"}},
 	{"internal/cluster/mask", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/cluster/preview", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
-	{"internal/monitor/status", []string{"internal/cluster", "internal/cluster/sleep"}},
+	{"internal/monitor/status", []string{"internal/cluster", "internal/cluster/sleep", "internal/cluster/intent"}},
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
 	{"internal/engine", nil},
@@ -161,14 +162,14 @@ var limits = []limit{
 // planner returns what every planner may import, and more.
 func planner(more ...string) []string {
 	return append(more, "internal/cluster", "internal/cluster/store", "internal/control/reconcile",
-		"internal/volume/homes", "internal/monitor/status")
+		"internal/volume/homes", "internal/monitor/status", "internal/cluster/intent")
 }
 
 // client returns what every command of the client may import, and more.
 func client(more ...string) []string {
 	return append(more, "cmd/shoal/internal/*", "internal/cluster", "internal/cluster/httproute",
 		"internal/cluster/cloudinfo", "internal/cluster/mask", "internal/cluster/shoalapi", "internal/monitor/status",
-		"internal/cluster/sleep")
+		"internal/cluster/sleep", "internal/cluster/intent")
 }
 
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
@@ -177,7 +178,7 @@ func deploying(more ...string) []string {
 		"cmd/shoal/internal/tasklog", "internal/cluster/mask",
 		"internal/cluster/cloudinfo", "internal/cluster/httproute/labels", "internal/cluster/preview",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
-		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status")
+		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status", "internal/cluster/intent")
 }
 
 // foreign restricts third-party modules to the packages that wrap them.
@@ -221,7 +222,7 @@ var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "int
 	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
 	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy",
 	"internal/monitor/status", "internal/control/drill", "internal/control/depends", "internal/control/transition",
-	"internal/control/dataverdict"}
+	"internal/control/dataverdict", "internal/cluster/intent"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

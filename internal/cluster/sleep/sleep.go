@@ -35,6 +35,7 @@ type Cause string
 // The causes of waking.
 const (
 	ForRequest Cause = "a request"
+	ForCall    Cause = "a call from another service"
 	ForCommand Cause = "a command"
 	ForChange  Cause = "a change"
 	ForJob     Cause = "a job"
@@ -63,6 +64,10 @@ type State struct {
 	Cause    Cause     `json:",omitempty"`
 	WantedAt time.Time `json:",omitzero"`
 	Shortage string    `json:",omitempty"`
+
+	// AwaitsStack means that the service is waking, and that its visitors wait for other services of its stack even if
+	// its own tasks are ready. It is a hint of level 8.
+	AwaitsStack bool `json:",omitempty"`
 }
 
 // Is reports whether the service is in a phase.
@@ -91,6 +96,8 @@ type Report struct {
 	Traffic map[string]Traffic `json:",omitempty"`
 	// Work has the services whose tasks run on the node, or are waited for there.
 	Work map[string]Work `json:",omitempty"`
+	// Calls has the connections to those services from containers that do not sleep with them. It belongs to level 8.
+	Calls map[string]Traffic `json:",omitempty"`
 	// FreeMemory is what new tasks could use without swapping, in bytes. Both are 0 if the node cannot tell.
 	FreeMemory  int64 `json:",omitempty"`
 	TotalMemory int64 `json:",omitempty"`
@@ -104,6 +111,11 @@ func (r *Report) IsAwaited() bool {
 
 	for _, t := range r.Traffic {
 		if t.IsAwaited {
+			return true
+		}
+	}
+	for _, c := range r.Calls {
+		if c.IsAwaited {
 			return true
 		}
 	}
@@ -136,6 +148,10 @@ type Work struct {
 	IsAwaited bool `json:",omitempty"`
 	// Memory is what the largest of them uses, in bytes, or 0 before the first measurement.
 	Memory int64 `json:",omitempty"`
+	// Output says what a task that listens on no port has last done, such as "has written a log line", and QuietFor how
+	// long ago that was. Both belong to level 8.
+	Output   string        `json:",omitempty"`
+	QuietFor time.Duration `json:",omitempty"`
 }
 
 // IsNews reports whether the leader should learn of traffic at once, since it differs from the earlier in what a

@@ -106,6 +106,7 @@ func newSchema() (s tableSet) {
 		cluster.KindVolume: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Volume).Name }},
 			{name: byNode, value: func(o cluster.Object) string { return o.(*cluster.Volume).Home }},
+			{name: byMoving, value: movingMark},
 		},
 		cluster.KindNetwork: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Network).Spec.Name }},
