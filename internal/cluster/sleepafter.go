@@ -90,7 +90,9 @@ func (s *Service) SleepRoute() sleep.Route {
 	timeout, _ := parseQueueTimeout(s.Spec.Labels[LabelQueueTimeout])
 	route := sleep.Route{Patience: max(timeout, defaultQueueTimeout)}
 	if s.Sleep.IsDormant() {
-		route.Nap, route.IsAsleep = s.Sleep.Nap, !s.Sleep.Is(sleep.Waking)
+		route.Nap, route.IsAsleep = s.Sleep.Nap, !s.Sleep.Is(sleep.Waking) || s.Sleep.AwaitsStack
+		route.Patience += s.Sleep.StopTime
+		route.HasTrouble = s.Sleep.HasTrouble || s.Sleep.Shortage != ""
 	}
 	return route
 }

@@ -60,7 +60,7 @@ type State struct {
 	Memory int64 `json:",omitempty"`
 
 	// Cause is set once the stack should wake, and WantedAt is its place in the queue for memory. Shortage says why it
-	// has to wait there.
+	// has to wait there. It stays after the visitor has given up, until the stack would fit.
 	Cause    Cause     `json:",omitempty"`
 	WantedAt time.Time `json:",omitzero"`
 	Shortage string    `json:",omitempty"`
@@ -68,6 +68,11 @@ type State struct {
 	// AwaitsStack means that the service is waking, and that its visitors wait for other services of its stack even if
 	// its own tasks are ready. It is a hint of level 8.
 	AwaitsStack bool `json:",omitempty"`
+	// StopTime is the grace period of a task that was still stopping when the stack was asked for. Visitors wait that
+	// much longer. HasTrouble means that the service or a dependency cannot start, as on a lost node. Both are hints of
+	// level 8.
+	StopTime   time.Duration `json:",omitempty"`
+	HasTrouble bool          `json:",omitempty"`
 }
 
 // Is reports whether the service is in a phase.
@@ -84,6 +89,8 @@ type Route struct {
 	Nap uint64 `json:",omitempty"`
 	// IsAsleep means that the service's tasks get no new requests, even if they still run.
 	IsAsleep bool `json:",omitempty"`
+	// HasTrouble means that the service cannot wake now, so browsers are not told that it is starting.
+	HasTrouble bool `json:",omitempty"`
 }
 
 // MaxReported bounds each map of a [Report], which must fit into a heartbeat. A service that is left out stays awake.
@@ -146,10 +153,11 @@ type Work struct {
 	HasSession bool `json:",omitempty"`
 	// IsAwaited means that such a session waits for a task that is asleep.
 	IsAwaited bool `json:",omitempty"`
-	// Memory is what the largest of them uses, in bytes, or 0 before the first measurement.
+	// Memory is what the largest of them uses without the file cache, in bytes, or 0 before the first measurement.
 	Memory int64 `json:",omitempty"`
 	// Output says what a task that listens on no port has last done, such as "has written a log line", and QuietFor how
-	// long ago that was. Both belong to level 8.
+	// long ago that was, or since when the node has watched. QuietFor is 0 only if all tasks listen. Both belong to
+	// level 8.
 	Output   string        `json:",omitempty"`
 	QuietFor time.Duration `json:",omitempty"`
 }

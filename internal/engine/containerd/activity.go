@@ -57,7 +57,9 @@ func readActivity(root int, pids []int) (activity engine.Activity, err error) {
 
 		// Both counts include the children for which the process has waited.
 		activity.CPUTime += time.Duration(int(stat.UTime+stat.STime)+stat.CUTime+stat.CSTime) * clockTick
-		activity.DiskBytes += readDiskBytes(proc, pid)
+		io := readIO(proc, pid)
+		activity.DiskBytes += io.ReadBytes + io.WriteBytes
+		activity.WrittenBytes += io.WriteBytes
 
 		if !activity.IsRunnable && stat.NumThreads <= threadsLeft {
 			threadsLeft -= stat.NumThreads
@@ -75,15 +77,15 @@ func readProcessStat(proc procfs.FS, pid int) (procfs.ProcStat, error) {
 	return process.Stat()
 }
 
-// readDiskBytes returns 0 if the process has exited, or the kernel does not count its I/O.
-func readDiskBytes(proc procfs.FS, pid int) uint64 {
+// readIO returns zeros if the process has exited, or the kernel does not count its I/O.
+func readIO(proc procfs.FS, pid int) procfs.ProcIO {
 	process, err := proc.Proc(pid)
 	if err != nil {
-		return 0
+		return procfs.ProcIO{}
 	}
 
 	io, _ := process.IO()
-	return io.ReadBytes + io.WriteBytes
+	return io
 }
 
 func hasRunnableThread(proc procfs.FS, pid int) bool {

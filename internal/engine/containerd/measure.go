@@ -68,6 +68,7 @@ func measureCgroupV1(c *usage.Counters, dirs map[string]string) {
 
 	memory := readCounters(dirs["memory"], "memory.stat")
 	c[usage.MemoryBytes] = max(0, readCounter(dirs["memory"], "memory.usage_in_bytes")-memory("total_inactive_file"))
+	c[usage.OwnMemoryBytes] = max(0, c[usage.MemoryBytes]-memory("total_active_file"))
 	c[usage.CacheBytes] = memory("total_cache")
 	c[usage.SwapBytes] = memory("total_swap")
 	c[usage.OOMKills] = readCounters(dirs["memory"], "memory.oom_control")("oom_kill")
@@ -91,6 +92,7 @@ func measureCgroupV2(c *usage.Counters, dir string) {
 
 	memory := readCounters(dir, "memory.stat")
 	c[usage.MemoryBytes] = max(0, readCounter(dir, "memory.current")-memory("inactive_file"))
+	c[usage.OwnMemoryBytes] = max(0, c[usage.MemoryBytes]-memory("active_file")-memory("slab_reclaimable"))
 	c[usage.CacheBytes] = memory("file")
 	c[usage.SwapBytes] = readCounter(dir, "memory.swap.current")
 	c[usage.OOMKills] = readCounters(dir, "memory.events")("oom_kill")

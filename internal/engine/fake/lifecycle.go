@@ -131,6 +131,7 @@ func (e *Engine) Measure(ctx context.Context, name string) (usage.Counters, erro
 
 	c[usage.CPUSeconds] = time.Duration(s.CPUStats.CPUUsage.TotalUsage).Seconds()
 	c.Add(usage.MemoryBytes, s.MemoryStats.Usage)
+	c.Add(usage.OwnMemoryBytes, s.MemoryStats.Usage)
 	c.Add(usage.ProcessCount, s.PidsStats.Current)
 	return c, nil
 }

@@ -27,6 +27,7 @@ const (
 	PressureSeconds
 
 	MemoryBytes
+	OwnMemoryBytes   // a task's memory without any cache that the kernel can take back
 	MemoryLimitBytes // a task's limit, or a node's memory
 	AvailableBytes
 	CacheBytes
