@@ -63,7 +63,7 @@ type Engine interface {
 	Create(ctx context.Context, s engine.Spec) (id string, warnings []string, err error)
 	Start(ctx context.Context, name string) error
 	Stop(ctx context.Context, name string, o engine.StopOptions) error
-	MoveFiles(ctx context.Context, from, to string) error
+	MoveFiles(ctx context.Context, from, to string, o engine.MoveOptions) error
 	Purge(ctx context.Context, name string, force bool) error
 	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan engine.WaitResult, error)
 	Measure(ctx context.Context, name string) (usage.Counters, error)

@@ -195,7 +195,7 @@ func (e *fakeEngine) exit(name string, s container.State) {
 	c.set(s)
 }
 
-func (e *fakeEngine) MoveFiles(_ context.Context, _, to string) error {
+func (e *fakeEngine) MoveFiles(_ context.Context, _, to string, _ engine.MoveOptions) error {
 	defer e.mu.Unlock()
 	return e.beginCall("MoveFiles", to)
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/engine"
 )
 
 // filesSource returns the name of the container whose files the task starts with; see [cluster.TaskFiles].
@@ -20,7 +22,7 @@ func (r *runner) takeOverFiles(ctx context.Context) error {
 		return nil
 	}
 
-	err := r.agent.cfg.Engine.MoveFiles(ctx, r.filesSource(), r.containerID)
+	err := r.agent.cfg.Engine.MoveFiles(ctx, r.filesSource(), r.containerID, engine.MoveOptions{})
 	switch {
 	case errdefs.IsNotFound(err), errdefs.IsConflict(err):
 		r.log.Info("starting without the files of the previous container", "reason", err)
@@ -40,6 +42,6 @@ func (r *runner) returnFiles(ctx context.Context) error {
 
 	r.hasTakenFiles = false
 	return callEngine(ctx, func(ctx context.Context) error {
-		return r.agent.cfg.Engine.MoveFiles(ctx, r.containerID, r.filesSource())
+		return r.agent.cfg.Engine.MoveFiles(ctx, r.containerID, r.filesSource(), engine.MoveOptions{})
 	})
 }

@@ -175,6 +175,9 @@ type Task struct {
 	// its health check from ending it before it has passed once. Both are hints of [Level5].
 	KeepsData bool `json:",omitempty"`
 	IsPatient bool `json:",omitempty"`
+	// Resumes marks a task that continues a replica after its sleep. Besides the Files of the earlier container, it
+	// gets that container's image, anonymous volumes and log. It is a hint of [Level8]. See ADR 141.
+	Resumes bool `json:",omitempty"`
 
 	// The fields from here on are hints of [Level6]. Their flags come first, which saves padding in every task.
 
@@ -193,7 +196,7 @@ type Task struct {
 	Predecessor string `json:",omitempty"`
 	// Hostname is the replica's lasting host name, if the template sets none; see [KeepsIdentity].
 	Hostname string `json:",omitempty"`
-	// Files is zero unless the service [KeepsFiles].
+	// Files is zero unless the service [KeepsFiles], or the replica has slept.
 	Files TaskFiles `json:",omitzero"`
 	// Readiness is only sent to the node, and never stored.
 	Readiness *Readiness `json:",omitempty"`

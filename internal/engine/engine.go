@@ -39,7 +39,7 @@ type Engine interface {
 	// has given its own files away. Files that have already moved are taken from the container that has them now, so
 	// a call can be repeated. It returns NotFound if that container is gone, and Conflict if a container is in another
 	// state or the two have different images.
-	MoveFiles(ctx context.Context, from, to string) error
+	MoveFiles(ctx context.Context, from, to string, o MoveOptions) error
 	// Usage counts containers and images, for `info`.
 	Usage(ctx context.Context) (Usage, error)
 	// Measure returns a running container's counters. It is cheaper than Stats, and marks what was not measured.

@@ -32,3 +32,9 @@ type Lifecycle interface {
 	// Size returns the size in bytes of a container's writable layer and of its whole root file system.
 	Size(ctx context.Context, name string) (rw, rootFS int64, err error)
 }
+
+// MoveOptions says what [Engine.MoveFiles] moves besides the files.
+type MoveOptions struct {
+	// WithLog makes the receiver continue the giver's log, if both have the same log driver.
+	WithLog bool
+}

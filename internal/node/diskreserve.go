@@ -48,8 +48,8 @@ func (e engineWithReserve) Create(ctx context.Context, s engine.Spec) (id string
 	return id, warnings, err
 }
 
-func (e engineWithReserve) MoveFiles(ctx context.Context, from, to string) error {
-	return e.reserve.Lend(ctx, reserve.Create, func() error { return e.Engine.MoveFiles(ctx, from, to) })
+func (e engineWithReserve) MoveFiles(ctx context.Context, from, to string, o engine.MoveOptions) error {
+	return e.reserve.Lend(ctx, reserve.Create, func() error { return e.Engine.MoveFiles(ctx, from, to, o) })
 }
 
 func (e engineWithReserve) Start(ctx context.Context, name string) error {

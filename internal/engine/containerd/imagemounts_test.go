@@ -107,7 +107,7 @@ func TestMountedImagesMoveWithTheFiles(t *testing.T) {
 	}
 	defer func() { _ = fx.engine.Remove(ctx, id, true) }()
 
-	if err := fx.engine.MoveFiles(ctx, old, id); err != nil {
+	if err := fx.engine.MoveFiles(ctx, old, id, engine.MoveOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := fx.engine.Remove(ctx, old, false); err != nil {

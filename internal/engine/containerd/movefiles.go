@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -24,7 +26,7 @@ import (
 const forwardedIDLength = 32
 
 // MoveFiles implements engine.Engine.
-func (e *Engine) MoveFiles(ctx context.Context, from, to string) error {
+func (e *Engine) MoveFiles(ctx context.Context, from, to string, o engine.MoveOptions) error {
 	ctx = e.withNamespace(ctx)
 	return e.ledger.MoveFiles(ctx, from, to, ledger.LayerHooks{
 		MovedTo: func(c *ledger.Container) (string, error) {
@@ -34,7 +36,16 @@ func (e *Engine) MoveFiles(ctx context.Context, from, to string) error {
 			}
 			return layer.movedTo()
 		},
-		Move: func(from, to *ledger.Container) error { return e.moveLayers(ctx, from, to) },
+		Move: func(from, to *ledger.Container) error {
+			// The log goes first, because a repeated call does nothing once the layers have moved.
+			if o.WithLog {
+				e.shipper.Flush(ctx, from.ID)
+				if err := logs.Move(from, to); err != nil {
+					return fmt.Errorf("move the log: %w", err)
+				}
+			}
+			return e.moveLayers(ctx, from, to)
+		},
 	})
 }
 

@@ -92,6 +92,7 @@ func Run(t *testing.T, open func(t *testing.T) Fixture) {
 		{"Archives", testArchives},
 		{"ArchivesBadInput", testArchivesBadInput},
 		{"MoveFiles", testMoveFiles},
+		{"MoveLog", testMoveLog},
 		{"FindTaskByHostname", testFindTaskByHostname},
 		{"Commit", testCommit},
 		{"CommitBadInput", testCommitBadInput},

@@ -289,7 +289,7 @@ func (e *Engine) Changes(_ context.Context, name string) ([]container.Filesystem
 }
 
 // MoveFiles implements engine.Engine.
-func (e *Engine) MoveFiles(ctx context.Context, from, to string) error {
+func (e *Engine) MoveFiles(ctx context.Context, from, to string, o engine.MoveOptions) error {
 	return e.ledger.MoveFiles(ctx, from, to, ledger.LayerHooks{
 		MovedTo: func(c *ledger.Container) (string, error) {
 			e.mu.Lock()
@@ -303,6 +303,11 @@ func (e *Engine) MoveFiles(ctx context.Context, from, to string) error {
 			e.trees[from.ID], e.trees[to.ID] = e.trees[to.ID], e.trees[from.ID]
 			e.movedTo[from.ID] = to.ID
 			delete(e.movedTo, to.ID)
+
+			if giver := e.processes[from.ID]; o.WithLog && giver != nil {
+				e.processes[to.ID] = &process{log: giver.log, changed: make(chan struct{})}
+				giver.log = nil
+			}
 			return nil
 		},
 	})

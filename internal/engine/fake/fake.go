@@ -357,7 +357,7 @@ func (e *Engine) Logs(ctx context.Context, name string, o engine.LogOptions, eac
 			}
 		}
 
-		lines, changed := proc.log[next:], proc.changed
+		lines, changed := proc.log[min(next, len(proc.log)):], proc.changed
 		next = len(proc.log)
 		cur, err := e.ledger.Find(c.ID)
 		running := err == nil && cur.Running()

@@ -97,7 +97,7 @@ func (s *Shipper) Start(ctx context.Context, c *ledger.Container) {
 }
 
 // Flush waits a limited time for an exited container's last lines to be sent, then stops sending. Call it before
-// deleting the log.
+// deleting or moving the log.
 func (s *Shipper) Flush(ctx context.Context, id string) {
 	s.mu.Lock()
 	job := s.byID[id]
@@ -121,7 +121,7 @@ func (s *Shipper) Flush(ctx context.Context, id string) {
 	case <-ctx.Done():
 	}
 
-	s.log.Warn("removing a container before its last lines reached the log server", "container", id)
+	s.log.Warn("the last lines of a stopped container have not reached the log server", "container", id)
 	job.cancel()
 	<-job.done
 }
@@ -141,7 +141,7 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 	}
 	defer sender.Close()
 
-	cp := &checkpoint{path: filepath.Join(c.Dir, "sent")}
+	cp := &checkpoint{path: filepath.Join(c.Dir, checkpointFile)}
 	if err := cp.load(); err != nil {
 		log.Warn("cannot read the log checkpoint; resending the container's log", "error", err)
 	}
@@ -246,7 +246,10 @@ type checkpoint struct {
 	dirty bool
 }
 
-const checkpointFormat = durable.Format(1)
+const (
+	checkpointFile   = "sent" // in the container's directory
+	checkpointFormat = durable.Format(1)
+)
 
 func (cp *checkpoint) load() error {
 	err := checkpointFormat.Read(cp.path, &cp.pos)
