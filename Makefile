@@ -244,7 +244,7 @@ cloud-smoke: ## the same story on YOUR ACCOUNT, which bills it: PROVIDER=hetzner
 	@PATH="$(CURDIR)/bin/client:$$PATH" sh lab/cloud-smoke.sh
 
 sites: prereqs bin/bind9 build images ## two swarms behind one name, cut off; a floating address
-	SHOAL_REQUIRE_LAB=1 SHOAL_SITES=1 go test ./lab -run 'TestSitesUnderCuts|TestFloatingAddress' -count=1 -v -timeout 30m
+	SHOAL_REQUIRE_LAB=1 SHOAL_SITES=1 go test ./lab -run 'TestSites(Under|During)|TestFloatingAddress' -count=1 -v -timeout 30m
 
 networks: prereqs build images ## 200 networks with 500 services, each on two of them
 	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m

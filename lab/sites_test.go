@@ -71,8 +71,14 @@ func (tl *testLab) waitSites(what string, hosts ...int) {
 // holdBothSites fails if a site leaves the name within one and a half TTLs.
 func (tl *testLab) holdBothSites(what string) {
 	tl.t.Helper()
-	for end := time.Now().Add(90 * time.Second); time.Now().Before(end); <-time.After(time.Second) {
-		if err := tl.checkSites(tl.t.Context(), 1, 2); err != nil {
+	tl.holdSites(what, 90*time.Second, 1, 2)
+}
+
+// holdSites fails unless the name has exactly these hosts for the whole time.
+func (tl *testLab) holdSites(what string, length time.Duration, hosts ...int) {
+	tl.t.Helper()
+	for end := time.Now().Add(length); time.Now().Before(end); <-time.After(time.Second) {
+		if err := tl.checkSites(tl.t.Context(), hosts...); err != nil {
 			tl.t.Fatalf("%s: %v", what, err)
 		}
 	}
@@ -116,4 +122,57 @@ func TestSitesUnderCuts(t *testing.T) {
 		t.Fatal(err)
 	}
 	tl.waitSites("a dead site is out", 2)
+}
+
+// slowSite is a stack whose one task needs three minutes to start once DELAY says so. Its volume makes it stop first.
+const slowSite = `services:
+  web:
+    image: hello:1
+    command: ["-start-delay=DELAY"]
+    volumes: ["data:/data"]
+    ports: ["80:80"]
+    healthcheck: {test: [CMD, /hello, -check], interval: 2s, start_period: 5m}
+    deploy:
+      labels: {shoal.dns: ` + sharedName + `}
+volumes:
+  data:
+`
+
+// TestSitesDuringASlowDeploy uses `stack deploy`, in which no request waits, so that only the intent keeps the standby
+// out. The standby has a volume, and would keep the name.
+func TestSitesDuringASlowDeploy(t *testing.T) {
+	if os.Getenv("SHOAL_SITES") == "" {
+		t.Skip("make sites runs this")
+	}
+
+	tl := newTestLab(t, 2)
+	key := tl.startZone()
+	deploy := func(n int, delay string) {
+		file := tl.writeTempFile(strings.ReplaceAll(slowSite, "DELAY", delay))
+		tl.shoal(n, "stack", "deploy", "--detach", "-c", file, "site")
+	}
+
+	for i, site := range []string{"paris", "berlin"} {
+		n := i + 1
+		tl.shoal(n, "swarm", "init", "--advertise-addr", tl.Host(n).Addr)
+		tl.shoal(n, "secret", "create", "key", key)
+		tl.shoal(n, "dns", "add", lab.Zone, "--provider=rfc2136", "--server", lab.ZoneServer, "--secret=key",
+			"--site", site, fmt.Sprintf("--standby=%t", site == "berlin"))
+		deploy(n, "0s")
+		tl.waitSites("the primary has the name", 1)
+	}
+
+	deploy(1, "3m")
+	tl.holdSites("during the start", 200*time.Second, 1)
+	if tasks := tl.shoal(1, "service", "ps", "--format={{.CurrentState}}", "site_web"); !hasJustStarted(tasks) {
+		t.Errorf("the tasks are %q, want the first to have run for less than a minute", tasks)
+	}
+
+	tl.shoal(1, "service", "scale", "--detach", "site_web=0")
+	tl.waitSites("the standby takes over from a stopped primary", 2)
+}
+
+func hasJustStarted(states string) bool {
+	first, _, _ := strings.Cut(states, "\n")
+	return strings.HasPrefix(first, "Running") && strings.Contains(first, "second")
 }

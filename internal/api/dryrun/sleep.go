@@ -4,15 +4,16 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // diffSleep returns a change for each stack that a command puts to sleep or wakes.
 func (c comparison) diffSleep() (changes []shoalapi.DryRunChange) {
 	staysAsleep := func(s *cluster.Service) bool {
-		return s.Sleep.Is(sleep.Settling) || (s.Sleep.Is(sleep.Asleep) && s.Sleep.Cause == "")
+		reason := intent.OfSleep(s)
+		return reason == intent.FallingAsleep || reason == intent.Asleep
 	}
 
 	for after := range c.after.Sleepers() {

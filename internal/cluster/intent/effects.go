@@ -26,8 +26,8 @@ const (
 	TasksGo Tasks = "removed"
 )
 
-// Visitors is what happens to a request or a connection while no task is ready. How long it waits, and whether it does
-// in the stack's compatibility mode, is up to the service's gap (ADR 113).
+// Visitors is what happens to a request or a connection when Shoal has stopped the last ready task. The service's gap
+// says how long it waits, and whether it does in the stack's compatibility mode (ADR 113).
 type Visitors string
 
 // The values of [Visitors].
@@ -68,8 +68,8 @@ type Progress string
 
 // The values of [Progress].
 const (
-	GoesOn Progress = "go on"
-	Pauses Progress = "pause"
+	GoOn  Progress = "go on"
+	Pause Progress = "pause"
 )
 
 // Backups is when a backup runs the service's dump hook.
@@ -102,29 +102,29 @@ var Reasons = []Reason{
 // The rows have no field names, so that a new column does not compile until each row has its cell.
 var table = map[Reason]Effects{
 	Serving: {"up",
-		TasksRun, VisitorsWait, StandbyTakesOver, AlertsFire, GoesOn, GoesOn, BackupsOnTime, NodesAwaitRun},
+		TasksRun, VisitorsWait, StandbyTakesOver, AlertsFire, GoOn, GoOn, BackupsOnTime, NodesAwaitRun},
 	InMaintenance: {"in maintenance",
-		TasksRun, VisitorsSeePage, StandbyStaysOut, AlertsFire, GoesOn, Pauses, BackupsOnTime, NodesAwaitRun},
+		TasksRun, VisitorsSeePage, StandbyStaysOut, AlertsFire, GoOn, GoOn, BackupsOnTime, NodesAwaitRun},
 	Replacing: {"starting",
-		TasksRun, VisitorsWait, StandbyStaysOut, AlertsFireIfLate, GoesOn, GoesOn, BackupsOnTime, NodesAwaitRun},
+		TasksRun, VisitorsWait, StandbyStaysOut, AlertsFireIfLate, GoOn, GoOn, BackupsOnTime, NodesAwaitRun},
 	WaitingForHooks: {"waiting",
-		TasksRun, VisitorsWait, StandbyStaysOut, AlertsFireIfLate, GoesOn, GoesOn, BackupsOnTime, NodesAwaitRun},
+		TasksRun, VisitorsWait, StandbyStaysOut, AlertsFireIfLate, GoOn, GoOn, BackupsOnTime, NodesAwaitRun},
 	Rebooting: {"rebooting",
-		TasksRun, VisitorsWait, StandbyStaysOut, AlertsFire, GoesOn, GoesOn, BackupsOnTime, NodesAwaitRun},
+		TasksRun, VisitorsFail, StandbyStaysOut, AlertsFire, GoOn, Pause, BackupsOnTime, NodesAwaitRun},
 	MovingData: {"moving data",
-		TasksRun, VisitorsWait, StandbyStaysOut, AlertsSilent, Pauses, GoesOn, BackupsOnTime, NodesAwaitRun},
+		TasksRun, VisitorsWait, StandbyStaysOut, AlertsSilent, Pause, Pause, BackupsOnTime, NodesAwaitRun},
 	Waking: {"waking",
-		TasksRun, VisitorsWake, StandbySeesService, AlertsFireIfLate, Pauses, GoesOn, BackupsAfterUse, NodesAwaitRun},
+		TasksRun, VisitorsWake, StandbySeesService, AlertsFireIfLate, Pause, Pause, BackupsAfterUse, NodesAwaitRun},
 	Asleep: {"asleep",
-		TasksWait, VisitorsWake, StandbySeesService, AlertsSilent, Pauses, GoesOn, BackupsAfterUse, NodesAwaitPreparation},
+		TasksWait, VisitorsWake, StandbySeesService, AlertsSilent, Pause, Pause, BackupsAfterUse, NodesAwaitPreparation},
 	FallingAsleep: {"falling asleep",
-		TasksRun, VisitorsWake, StandbySeesService, AlertsFireIfLate, Pauses, GoesOn, BackupsAfterUse, NodesAwaitRun},
+		TasksRun, VisitorsWake, StandbySeesService, AlertsFireIfLate, Pause, Pause, BackupsAfterUse, NodesAwaitRun},
 	Stopped: {"stopped",
-		TasksGo, VisitorsFail, StandbyTakesOver, AlertsSilent, GoesOn, GoesOn, BackupsOnTime, NodesAwaitNothing},
+		TasksGo, VisitorsFail, StandbyTakesOver, AlertsSilent, Pause, Pause, BackupsOnTime, NodesAwaitNothing},
 	CheckingWrites: {"checking data",
-		TasksWait, VisitorsWait, StandbyStaysOut, AlertsSilent, Pauses, GoesOn, BackupsOnTime, NodesAwaitPreparation},
+		TasksWait, VisitorsWait, StandbyStaysOut, AlertsSilent, Pause, Pause, BackupsOnTime, NodesAwaitPreparation},
 	Restoring: {"restoring",
-		TasksGo, VisitorsSeePage, StandbyStaysOut, AlertsSilent, Pauses, GoesOn, BackupsOnTime, NodesAwaitNothing},
+		TasksGo, VisitorsSeePage, StandbyStaysOut, AlertsSilent, Pause, Pause, BackupsOnTime, NodesAwaitNothing},
 }
 
 // Effects returns the reason's row of the table. A reason of a later version gets the row of Serving, and its own name
@@ -139,16 +139,16 @@ func (r Reason) Effects() Effects {
 }
 
 // Effects returns the row of the intent's reason, with two exceptions. An outage with a Trouble mutes nothing. And a
-// maintenance keeps its page, the standby and the canaries waiting, whatever else happens to the service.
+// maintenance keeps its page up and the standby out, whatever else happens to the service.
 func (in Intent) Effects() Effects {
 	row := in.Reason.Effects()
 	if in.Trouble != "" {
-		row.Standby, row.Alerts = StandbyTakesOver, AlertsFire
+		row.Standby, row.Alerts, row.Canaries = StandbyTakesOver, AlertsFire, GoOn
 	}
 
 	if in.IsInMaintenance {
 		maintenance := table[InMaintenance]
-		row.Visitors, row.Canaries = maintenance.Visitors, maintenance.Canaries
+		row.Visitors = maintenance.Visitors
 		if row.Standby == StandbyTakesOver {
 			row.Standby = maintenance.Standby
 		}

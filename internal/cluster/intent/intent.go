@@ -100,16 +100,36 @@ func findOutage(r Records, s *cluster.Service, now time.Time) Intent {
 // Order returns the reason if a user or the service's stack has taken the whole service out of use, and else Serving.
 // It agrees with [Of] on those reasons, and reads no task, so that a planner can afford it.
 func Order(r Records, s *cluster.Service) Reason {
-	stack := r.StackOf(s)
-	check := stack.ActiveWriteCheck()
-
-	switch {
+	switch stack := r.StackOf(s); {
 	case stack.IsStoppedForRestore(), stack.IsDrainingForRestore() && s.WantsEdge():
 		return Restoring
-	case check != nil && slices.Contains(check.Stopping, s.ID):
+	case slices.Contains(listChecked(stack), s.ID):
 		return CheckingWrites
 	case s.Spec.Mode.Replicated != nil && s.Replicas() == 0:
 		return Stopped
+	}
+	return OfSleep(s)
+}
+
+// GivesSameOrders reports whether two versions of a stack's record mean the same to [Order]. Either may be nil.
+func GivesSameOrders(a, b *cluster.Stack) bool {
+	return a.IsStoppedForRestore() == b.IsStoppedForRestore() &&
+		a.IsDrainingForRestore() == b.IsDrainingForRestore() &&
+		slices.Equal(listChecked(a), listChecked(b))
+}
+
+// listChecked returns the IDs of the services that the stack's write check wants stopped.
+func listChecked(stack *cluster.Stack) []string {
+	if check := stack.ActiveWriteCheck(); check != nil {
+		return check.Stopping
+	}
+	return nil
+}
+
+// OfSleep returns the reason as far as the service's sleep decides it, and Serving if the service is awake. It is for
+// those who must wait for the end of a sleep, whatever else keeps the service stopped.
+func OfSleep(s *cluster.Service) Reason {
+	switch {
 	case !s.Sleep.IsDormant():
 		return Serving
 	case s.Sleep.Is(sleep.Settling):
@@ -122,3 +142,19 @@ func Order(r Records, s *cluster.Service) Reason {
 
 // IsAboutSleep reports whether the service is falling asleep, asleep or waking.
 func (r Reason) IsAboutSleep() bool { return r == FallingAsleep || r == Asleep || r == Waking }
+
+// FindRestoredStack returns the stack of a record that is a stack or a volume in a restore, or else "". The edge must
+// have such a stack's maintenance page before its services stop. o may be nil.
+func FindRestoredStack(o cluster.Object) (stack string) {
+	switch o := o.(type) {
+	case *cluster.Stack:
+		if o.ActiveRestore() != nil {
+			stack = o.ID
+		}
+	case *cluster.Volume:
+		if o.Moving != nil && o.Moving.Source == cluster.SourceBackup {
+			_, stack = o.Subject()
+		}
+	}
+	return stack
+}

@@ -86,7 +86,7 @@ func judgeStarts(r Records, s *cluster.Service, now time.Time) Intent {
 		switch until := st.findRebootEnd(r); {
 		case now.Before(until):
 			in.Reason, in.Until = Rebooting, latest(in.Until, until)
-		case st.followsFailure(r):
+		case st.followsFailure(r), hasFailedUpdate(s):
 			return Intent{Reason: Serving}
 		case isWaiting: // the scheduler refuses a task that waits for its dependencies
 		case describeRefusal(st.task) != "":
@@ -100,6 +100,13 @@ func judgeStarts(r Records, s *cluster.Service, now time.Time) Intent {
 		return waiting
 	}
 	return in
+}
+
+// hasFailedUpdate reports whether the service's update or rollback has been given up. Its new task may still be
+// starting, but nobody expects it to run any more.
+func hasFailedUpdate(s *cluster.Service) bool {
+	u := s.UpdateStatus
+	return u != nil && (u.State == swarm.UpdateStatePaused || u.State == swarm.UpdateStateRollbackPaused)
 }
 
 func waitsForHooks(s *cluster.Service) bool {

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/lib/verdict"
@@ -119,6 +120,11 @@ func (e entry) after(snap *store.Snapshot, svc *cluster.Service, r *Round) entry
 		round.Obstacle = "no edge reports"
 	default:
 		round.Length = min(round.Length, coveredSince(canaries.lastStart, r))
+	}
+
+	// The time of a planned outage counts neither towards the promotion, nor towards giving up on the canaries.
+	if effects := intent.Of(snap, svc, r.End).Effects(); effects.Canaries == intent.Pause {
+		round.Length, round.Obstacle = 0, "the service was "+effects.Word
 	}
 
 	// Requests to a lost node fail for seconds, which is no fault of the version. Leaving out a round for a reason

@@ -227,3 +227,17 @@ func TestEndedTrialsAreForgotten(t *testing.T) {
 		t.Errorf("the board keeps %+v", w.board.trials)
 	}
 }
+
+func TestAPlannedRebootStopsBothClocks(t *testing.T) {
+	w := newWorld(t)
+	w.Node("n3", func(n *cluster.Node) { n.Status.State, n.MaintenanceUntil = swarm.NodeStateDown, w.Now.Add(time.Hour) })
+	replica := &cluster.Task{}
+	replica.ID, replica.ServiceID, replica.NodeID, replica.Slot = "waiting", "web", "n3", 2
+	replica.DesiredState, replica.Status.State = swarm.TaskStateRunning, swarm.TaskStateAssigned
+	w.Put(replica)
+
+	w.score(good)
+	if got := w.score(good); got.Watched != 0 || got.Stopped != 0 || got.Why != "the service was rebooting" {
+		t.Errorf("got %+v, want no time on either clock", got)
+	}
+}

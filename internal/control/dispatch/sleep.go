@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link/protocol"
@@ -60,7 +61,8 @@ func listSleepers(snap *store.Snapshot, node string) []string {
 
 // addSleep tells a volume's node whether the dump hook of its backups has to wait for the stack to wake.
 func addSleep(out *protocol.Volume, snap *store.Snapshot, v *cluster.Volume) {
-	if svc := homes.FindSleepingDumper(snap, v); svc != nil && svc.Sleep.IsDormant() {
+	svc := homes.FindSleepingDumper(snap, v)
+	if svc != nil && intent.OfSleep(svc).Effects().Backups == intent.BackupsAfterUse {
 		out.IsAsleep, out.HasNewData = true, homes.HasNewData(v, svc.Sleep)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -35,7 +36,8 @@ func ListHealthy(snap *store.Snapshot, stack *cluster.Stack) (names []string) {
 	for _, name := range r.Unchanged {
 		s := v.services[name]
 		isChecked := s != nil && cluster.BehaviorOf(s.Spec.Labels).RechecksUnchanged && s.JobStatus == nil
-		if isChecked && (v.verdicts[name].State == status.Up || s.Sleep.IsDormant()) { // only what is up falls asleep
+		// Only a service that is up falls asleep.
+		if isChecked && (v.verdicts[name].State == status.Up || intent.OfSleep(s).IsAboutSleep()) {
 			names = append(names, name)
 		}
 	}

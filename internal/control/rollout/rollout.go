@@ -23,6 +23,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile/service"
@@ -75,7 +76,7 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	var together []status.Service // those for which another's program may be waiting
 	for _, s := range snap.StackServices(stack.ID) {
 		v.services[s.Spec.Name] = s
-		v.isDormant = v.isDormant || s.Sleep.IsDormant()
+		v.isDormant = v.isDormant || intent.OfSleep(s).IsAboutSleep()
 		c, judged := v.changes[s.Spec.Name], status.FromRecords(snap, s)
 		isBystander := c == nil || c.Progress == cluster.ChangeWaits ||
 			stack.Latest().WentBack && stack.Latest().Service != c.Name

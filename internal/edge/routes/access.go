@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -98,7 +99,7 @@ func addAccess(c *httproute.Config, snap *store.Snapshot) {
 		}
 	}
 
-	isRestored := ListRestoredStacks(snap)
+	isRestored := listRestoredStacks(snap)
 	for _, s := range c.Services {
 		if snap.Maintenance(s.Stack) == nil && !isRestored[s.Stack] {
 			continue
@@ -117,12 +118,12 @@ func addAccess(c *httproute.Config, snap *store.Snapshot) {
 	}
 }
 
-// ListRestoredStacks returns the set of stacks whose services a restore may have stopped.
-func ListRestoredStacks(snap *store.Snapshot) map[string]bool {
+// listRestoredStacks returns the set of stacks whose services a restore may have stopped.
+func listRestoredStacks(snap *store.Snapshot) map[string]bool {
 	stacks := map[string]bool{}
 	for _, kind := range []cluster.Kind{cluster.KindStack, cluster.KindVolume} {
 		for o := range snap.OfKind(kind) {
-			if stack := findRestoredStack(o); stack != "" {
+			if stack := intent.FindRestoredStack(o); stack != "" {
 				stacks[stack] = true
 			}
 		}
@@ -130,22 +131,7 @@ func ListRestoredStacks(snap *store.Snapshot) map[string]bool {
 	return stacks
 }
 
-// findRestoredStack returns the stack of a record that is a stack or a volume in a restore, or else "". o may be nil.
-func findRestoredStack(o cluster.Object) (stack string) {
-	switch o := o.(type) {
-	case *cluster.Stack:
-		if o.IsRollingOut() && o.Rollout.Restore != nil {
-			stack = o.ID
-		}
-	case *cluster.Volume:
-		if o.Moving != nil && o.Moving.Source == cluster.SourceBackup {
-			_, stack = o.Subject()
-		}
-	}
-	return stack
-}
-
 // changesAccess reports whether the event changes what [addAccess] or [Table.assignMaintenance] derives.
 func changesAccess(e store.Event) bool {
-	return e.Kind == cluster.KindMaintenance || findRestoredStack(e.Old) != findRestoredStack(e.New)
+	return e.Kind == cluster.KindMaintenance || intent.FindRestoredStack(e.Old) != intent.FindRestoredStack(e.New)
 }

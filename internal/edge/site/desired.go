@@ -13,8 +13,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/edge/routes"
 )
 
 const (
@@ -23,39 +23,48 @@ const (
 	maxNames = 1000
 )
 
-// intentsFor returns what this site wants for each of its names in a zone. Beyond maxNames, it omits new ones.
-func intentsFor(snap *store.Snapshot, zone string) map[string]intent {
-	intents := map[string]intent{}
+// treatmentsFor returns what this site wants for each of its names in a zone. Beyond maxNames, it omits new ones.
+func treatmentsFor(snap *store.Snapshot, zone string, now time.Time) map[string]treatment {
+	treatments := map[string]treatment{}
 	if z, ok := store.Get[*cluster.DNSZone](snap, zone); ok {
 		for _, name := range z.Published {
-			intents[name] = withdraw
+			treatments[name] = withdraw
 		}
 	}
 
 	byName := snap.ServicesByDNSName()
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		_, isPublished := intents[name]
+		_, isPublished := treatments[name]
 		switch z := snap.DNSZoneOf(name); {
 		case z == nil || z.ID != zone:
-		case !isPublished && len(intents) >= maxNames:
-		case slices.ContainsFunc(byName[name], func(s *cluster.Service) bool { return runsTask(snap, s) }):
-			intents[name] = serve
-		case slices.ContainsFunc(byName[name], func(s *cluster.Service) bool { return isPausedByPlan(snap, s) }):
-			intents[name] = pause
+		case !isPublished && len(treatments) >= maxNames:
 		default:
-			intents[name] = idle
+			treatments[name] = idle
+			for _, s := range byName[name] {
+				treatments[name] = max(treatments[name], treatService(snap, s, now))
+			}
 		}
 	}
 
-	return intents
+	return treatments
 }
 
-// runsTask reports whether the service has a running task, or would start one for a request.
-func runsTask(snap *store.Snapshot, svc *cluster.Service) bool {
-	if svc.Sleep.IsDormant() {
-		return true
+// treatService returns what one service means for its names.
+func treatService(snap *store.Snapshot, svc *cluster.Service, now time.Time) treatment {
+	if runsTask(snap, svc) {
+		return serve
 	}
 
+	switch intent.Of(snap, svc, now).Effects().Standby {
+	case intent.StandbySeesService:
+		return serve
+	case intent.StandbyStaysOut:
+		return pause
+	}
+	return idle
+}
+
+func runsTask(snap *store.Snapshot, svc *cluster.Service) bool {
 	for t := range snap.TasksByService(svc.ID) {
 		n, ok := store.Get[*cluster.Node](snap, t.NodeID)
 		if ok && n.Status.State != swarm.NodeStateDown && t.Status.State == swarm.TaskStateRunning && t.WantsToRun() {
@@ -63,12 +72,6 @@ func runsTask(snap *store.Snapshot, svc *cluster.Service) bool {
 		}
 	}
 	return false
-}
-
-// isPausedByPlan reports whether the service is expected to be without tasks for now, so that this is no failure.
-func isPausedByPlan(snap *store.Snapshot, svc *cluster.Service) bool {
-	stack := svc.Spec.Labels[cluster.LabelStack]
-	return svc.Gap.IsOpen() || snap.Maintenance(stack) != nil || routes.ListRestoredStacks(snap)[stack]
 }
 
 // listNamesWithData returns the set of names that have a service which, or whose stack, can write to a volume.

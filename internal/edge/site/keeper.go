@@ -71,23 +71,23 @@ type reclaimRequest struct {
 
 // round holds the inputs of one renewal of all names.
 type round struct {
-	began   time.Time
-	self    lease
-	intents map[string]intent
-	hasData map[string]bool // by name; only a standby has it
+	began      time.Time
+	self       lease
+	treatments map[string]treatment
+	hasData    map[string]bool // by name; only a standby has it
 }
 
 func (k *zoneKeeper) run(ctx context.Context) {
-	var last map[string]intent
+	var last map[string]treatment
 	var due time.Time
 	for ctx.Err() == nil {
-		now, intents := time.Now(), intentsFor(k.Store.Snapshot(), k.spec.Name)
-		if !now.Before(due) || !maps.Equal(intents, last) {
-			if err := k.runRound(ctx, intents); err != nil && ctx.Err() == nil {
+		now, treatments := time.Now(), treatmentsFor(k.Store.Snapshot(), k.spec.Name, k.Store.Now())
+		if !now.Before(due) || !maps.Equal(treatments, last) {
+			if err := k.runRound(ctx, treatments); err != nil && ctx.Err() == nil {
 				k.Log.Warn("cannot record the names of a DNS zone", "zone", k.spec.Name, "error", err)
 			}
 
-			last = intents
+			last = treatments
 			due = now.Add(k.untilNextRound())
 		}
 
@@ -102,13 +102,13 @@ func (k *zoneKeeper) run(ctx context.Context) {
 
 // reclaimName runs a round that ends a standby's claim on the name.
 func (k *zoneKeeper) reclaimName(ctx context.Context, name string) error {
-	intents := intentsFor(k.Store.Snapshot(), k.spec.Name)
-	if intents[name] != serve {
+	treatments := treatmentsFor(k.Store.Snapshot(), k.spec.Name, k.Store.Now())
+	if treatments[name] != serve {
 		return errors.New("this cluster runs no task for the name")
 	}
 
-	intents[name] = reclaim
-	err := k.runRound(ctx, intents)
+	treatments[name] = reclaim
+	err := k.runRound(ctx, treatments)
 	return cmp.Or(k.stateOf(name).failure, err)
 }
 
@@ -129,16 +129,16 @@ func (k *zoneKeeper) untilNextRound() time.Duration {
 }
 
 // runRound renews or withdraws every name. It returns only errors of the store.
-func (k *zoneKeeper) runRound(ctx context.Context, intents map[string]intent) error {
-	if len(intents) == 0 {
+func (k *zoneKeeper) runRound(ctx context.Context, treatments map[string]treatment) error {
+	if len(treatments) == 0 {
 		return nil
 	}
 
-	r := round{began: time.Now(), self: k.ownLease(ctx), intents: intents}
+	r := round{began: time.Now(), self: k.ownLease(ctx), treatments: treatments}
 	if k.spec.Standby {
 		r.hasData = listNamesWithData(k.Store.Snapshot())
 	}
-	names := slices.Sorted(maps.Keys(intents))
+	names := slices.Sorted(maps.Keys(treatments))
 
 	var group errgroup.Group
 	group.SetLimit(maxParallelBatches)
@@ -153,7 +153,7 @@ func (k *zoneKeeper) runRound(ctx context.Context, intents map[string]intent) er
 	}
 	_ = group.Wait()
 
-	return k.recordPublished(ctx, nil, k.forgetWithdrawn(intents))
+	return k.recordPublished(ctx, nil, k.forgetWithdrawn(treatments))
 }
 
 func (k *zoneKeeper) ownLease(ctx context.Context) lease {
@@ -239,7 +239,7 @@ func (k *zoneKeeper) editZone(ctx context.Context, r round, names []string) ([]v
 			s, self := k.stateOf(name), r.self
 			self.hasData = r.hasData[name]
 
-			next, changes := s.view.plan(self, r.intents[name], setsByName[i], s.observedTime(r))
+			next, changes := s.view.plan(self, r.treatments[name], setsByName[i], s.observedTime(r))
 			views[i] = next
 			all = append(all, changes...)
 		}
@@ -258,12 +258,12 @@ func (s nameState) observedTime(r round) time.Duration {
 }
 
 // forgetWithdrawn drops and returns the unwanted names that have no records of this site.
-func (k *zoneKeeper) forgetWithdrawn(intents map[string]intent) (gone []string) {
+func (k *zoneKeeper) forgetWithdrawn(treatments map[string]treatment) (gone []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
 	for name, s := range k.names {
-		if want, listed := intents[name]; !listed || want == withdraw && s.failure == nil {
+		if want, listed := treatments[name]; !listed || want == withdraw && s.failure == nil {
 			delete(k.names, name)
 			gone = append(gone, name)
 		}

@@ -14,18 +14,18 @@ import (
 // leaseRetention is how long the lease of a lost site stays in the zone, so that users can see what happened.
 const leaseRetention = 24 * time.Hour
 
-// intent tells a round how to treat a name.
-type intent int
+// treatment tells a round what to do with a name. Of those that its services ask for, the greatest applies.
+type treatment int
 
 const (
-	withdraw intent = iota // no service has the name now
-	idle                   // its services run no task
-	pause                  // they run no task, as planned
+	withdraw treatment = iota // no service has the name now
+	idle                      // its services run no task
+	pause                     // they run no task, as planned
 	serve
 	reclaim // serve, and take the name back from a standby at once
 )
 
-func (i intent) hasTasks() bool { return i == serve || i == reclaim }
+func (i treatment) hasTasks() bool { return i == serve || i == reclaim }
 
 // sighting is a lease with what this leader has observed of it. No two sites compare their clocks.
 type sighting struct {
@@ -70,7 +70,7 @@ type view struct {
 
 // plan returns the changes of one round, and the view once they are applied. It is pure. self has the site's addresses,
 // or none if they are unknown; sets belong to [keysOf]; and elapsed is the time by which unchanged leases have aged.
-func (v view) plan(self lease, want intent, sets []dnszone.Set, elapsed time.Duration) (view, []dnszone.Change) {
+func (v view) plan(self lease, want treatment, sets []dnszone.Set, elapsed time.Duration) (view, []dnszone.Change) {
 	next, foreign := v.observe(self.holder, sets, elapsed)
 	if want.hasTasks() && (v.own.up || v.own.reason == reasonWaiting) {
 		next.healthy = v.healthy + elapsed
@@ -131,7 +131,7 @@ func (v view) observe(self holder, sets []dnszone.Set, elapsed time.Duration) (n
 }
 
 // decide returns the own lease with its state for this round.
-func (v *view) decide(self lease, want intent) lease {
+func (v *view) decide(self lease, want treatment) lease {
 	var mayServe bool
 	if self.isStandby {
 		self = v.decideAsStandby(self, want)
@@ -152,7 +152,7 @@ func (v *view) decide(self lease, want intent) lease {
 }
 
 // renew replaces the own lease, and updates the addresses to match all leases.
-func (v *view) renew(self lease, want intent) {
+func (v *view) renew(self lease, want treatment) {
 	if len(self.addrs) == 0 {
 		self.addrs = v.own.addrs
 	}

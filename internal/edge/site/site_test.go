@@ -203,10 +203,10 @@ func TestAnOldLeaseGoesOnlyWithItsAddresses(t *testing.T) {
 	sets := []dnszone.Set{{Values: []string{sampleLease}}, {Values: []string{parisAddr}}, {}}
 	first, _ := view{}.plan(self, idle, sets, 0)
 
-	for want, kept := range map[intent]bool{idle: true, serve: false} {
+	for want, kept := range map[treatment]bool{idle: true, serve: false} {
 		_, changes := first.plan(self, want, sets, leaseRetention)
 		if slices.Contains(changes[0].New.Values, sampleLease) != kept {
-			t.Errorf("intent %d: %+v", want, changes)
+			t.Errorf("treatment %d: %+v", want, changes)
 		}
 	}
 }

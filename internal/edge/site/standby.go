@@ -28,7 +28,7 @@ func (s sighting) isResponsible() bool {
 func takeoverDelay(ttl time.Duration) time.Duration { return ttl + renewalInterval(ttl) }
 
 // decideAsStandby returns the own lease with or without a claim. v must hold the zone as it was just read.
-func (v *view) decideAsStandby(self lease, want intent) lease {
+func (v *view) decideAsStandby(self lease, want treatment) lease {
 	others := slices.Collect(maps.Values(v.others))
 
 	// An active site of version 0.5 ignores claims. A lease that this leader has only found may be a dead site's.
@@ -47,7 +47,7 @@ func (v *view) decideAsStandby(self lease, want intent) lease {
 
 // endClaims removes the standbys' claims from their leases if this active site may have the name back. It reports
 // whether a claim remains.
-func (v *view) endClaims(ttl time.Duration, want intent) (isClaimed bool) {
+func (v *view) endClaims(ttl time.Duration, want treatment) (isClaimed bool) {
 	mayEnd := func(s sighting) bool {
 		switch {
 		case want == reclaim:

@@ -11,7 +11,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/gap"
 	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/dnszone/zonetest"
@@ -54,6 +53,16 @@ func (s *testSite) mountVolume(isReadOnly bool) {
 	})
 }
 
+// startSuccessor replaces the site's task by one that never gets beyond its start.
+func (s *testSite) startSuccessor() {
+	s.setTask(swarm.TaskStateShutdown)
+
+	next := &cluster.Task{StartAt: time.Now()}
+	next.ID, next.ServiceID, next.NodeID = "next", "web", "node"
+	next.DesiredState, next.Status.State = swarm.TaskStateRunning, swarm.TaskStateStarting
+	s.write(store.Create(next))
+}
+
 func (s *testSite) reclaim() error {
 	synctest.Wait()
 	return s.Reclaim(s.world.Context(), zonetest.Zone, www)
@@ -76,6 +85,11 @@ func TestStandbyTakesOver(t *testing.T) {
 		w.paris.setTask(swarm.TaskStateRunning)
 		w.wantSwitch(berlinAddr, parisAddr)
 	})
+	simulateStandby(t, "from a primary whose start takes longer than planned", func(w *world) {
+		w.paris.startSuccessor()
+		time.Sleep(cluster.DefaultReadyTimeout)
+		w.wantSwitch(parisAddr, berlinAddr)
+	})
 	simulateStandby(t, "only once its own tasks run", func(w *world) {
 		w.berlin.setTask(swarm.TaskStateFailed)
 		w.paris.stop()
@@ -93,10 +107,11 @@ func TestStandbyTakesOver(t *testing.T) {
 
 func TestStandbyStaysOut(t *testing.T) {
 	inStack := func(svc *cluster.Service) { svc.Spec.Labels[cluster.LabelStack] = "shop" }
-	restored := &cluster.Stack{ID: "shop", Rollout: &cluster.Rollout{Restore: &cluster.DataRestore{}}}
+	restore := &cluster.DataRestore{Phase: cluster.PhaseSwapping}
+	restored := &cluster.Stack{ID: "shop", Rollout: &cluster.Rollout{Restore: restore}}
 
 	for name, plan := range map[string]func(*testSite){
-		"a planned gap": func(s *testSite) { edit(s, func(svc *cluster.Service) { svc.Gap = gap.Gap{Start: 1} }) },
+		"a slow start": (*testSite).startSuccessor,
 		"sleep": func(s *testSite) {
 			edit(s, func(svc *cluster.Service) { svc.Sleep = &sleep.State{Phase: sleep.Asleep} })
 		},
@@ -106,8 +121,8 @@ func TestStandbyStaysOut(t *testing.T) {
 		simulateStandby(t, "during "+name, func(w *world) {
 			edit(w.paris, inStack)
 			edit(w.paris, func(s *cluster.Swarm) { s.Level = cluster.Level7 })
-			plan(w.paris)
 			w.paris.setTask(swarm.TaskStateShutdown)
+			plan(w.paris)
 			w.wantAddrs(0, parisAddr)
 		})
 	}

@@ -32,6 +32,8 @@ const (
 	ruleRecovery rule = "recovery"
 	// No alert on a service fires while nothing has gone wrong.
 	ruleAlerts rule = "alerts"
+	// A standby cluster stays out while nothing has gone wrong, in every compatibility mode.
+	ruleStandby rule = "standby"
 	// A sound release goes live. Success and "live" are said only of a release that runs, with its own files.
 	ruleRelease rule = "release"
 	// New code starts only after its migration and its canaries.

@@ -121,6 +121,7 @@ func (u *stackUser) startHosts(ctx context.Context, dir string) {
 
 	u.world.onCommit = func(snap *store.Snapshot) {
 		u.visitors.noteNap(snap)
+		u.standby.note(snap)
 		u.strikeIfDue(snap)
 		u.checkAutoscalingLocked(snap)
 	}

@@ -147,13 +147,17 @@ func (u *stackUser) checkWarningOfDowngrade(v verdict) {
 	}
 }
 
+// hasExcuseForOutage reports whether a fault, bad code or a person's stop may have taken the site down in the step.
+func (u *stackUser) hasExcuseForOutage(v verdict) bool {
+	wasStopped := v.ran("compose stop", "compose kill", "compose down", "stack rm", "kill", "stop", "rm")
+	return v.hasFault || v.hasBadCode || v.wasBlocked || u.isBlocked() || u.isOutagePlanned() || wasStopped
+}
+
 // checkRequests checks that no request has failed without a reason.
 func (u *stackUser) checkRequests(v verdict) {
-	hasReason := v.hasFault || v.hasBadCode || v.wasBlocked || u.isBlocked() || u.isOutagePlanned() ||
-		u.app.has(swarmFile) // it keeps Docker's behavior, which has no waiting
-	wasStopped := v.ran("compose stop", "compose kill", "compose down", "stack rm", "kill", "stop", "rm")
-	route := field{"web", "Labels/shoal.http"} // the manual says that it cannot move without a gap
-	if hasReason || wasStopped || !v.wasServed || v.state.live[route] != v.after.live[route] {
+	hasReason := u.hasExcuseForOutage(v) || u.app.has(swarmFile) // it keeps Docker's behavior, which has no waiting
+	route := field{"web", "Labels/shoal.http"}                   // the manual says that it cannot move without a gap
+	if hasReason || !v.wasServed || v.state.live[route] != v.after.live[route] {
 		return
 	}
 

@@ -43,6 +43,7 @@ type stackUser struct {
 	repositories *resticMock
 	visitors     *visitors
 	exposure     *exposureWatch
+	standby      standbyWatch
 
 	folder     release // the latest edit
 	password   string  // "" while a restore has left it undetermined

@@ -236,6 +236,7 @@ func (u *stackUser) judge() {
 	u.checkRecovery(v)
 	u.checkWarningOfDowngrade(v)
 	u.checkRequests(v)
+	u.checkStandby(v)
 	u.checkStatus(v)
 	u.checkExposure(v)
 	u.checkAdvice(v, u.checkWrites(v))

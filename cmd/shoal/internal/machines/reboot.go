@@ -87,7 +87,9 @@ func (r *rebootRun) run(ctx context.Context, names []string) error {
 
 	out := r.cli.Out()
 	fmt.Fprintf(out, "To reboot, one at a time: %s\n", strings.Join(nodeNames(nodes), ", "))
-	if err := volume.AnnounceOutages(ctx, r.cli, r.swarm.listOutages(nodes, true)); err != nil || r.dryRun {
+	outages := r.swarm.listOutages(nodes, true)
+	warnOfStandby(ctx, r.cli, outages)
+	if err := volume.AnnounceOutages(ctx, r.cli, outages); err != nil || r.dryRun {
 		return err
 	}
 	if err := r.confirm(ctx); err != nil {

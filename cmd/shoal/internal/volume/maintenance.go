@@ -74,8 +74,8 @@ func (o Outage) describeEffect(v cluster.VolumeStatus) string {
 	return ""
 }
 
-// SuspendFailover makes a node's volumes wait for it through an outage that begins within the window. Call resume only
-// once the node is back: a node that is late still has writes that its replicas lack.
+// SuspendFailover makes a node's volumes, and a standby cluster, wait for the node through an outage that begins within
+// the window. Call resume only once the node is back: a node that is late still has writes that its replicas lack.
 func SuspendFailover(
 	ctx context.Context, cli command.Cli, nodeID string, window time.Duration,
 ) (resume func(context.Context) error, err error) {
@@ -86,8 +86,8 @@ func SuspendFailover(
 	volumes = slices.DeleteFunc(volumes, func(v cluster.VolumeStatus) bool {
 		return v.HomeID != nodeID || v.Settings.RecoverAfter == 0
 	})
-	if len(volumes) == 0 {
-		return func(context.Context) error { return nil }, err
+	if err != nil {
+		return nil, err
 	}
 
 	setWindow := func(ctx context.Context, window time.Duration) error {
@@ -118,7 +118,9 @@ func delayFailover(
 		return daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathVolumeUpdate, req, nil)
 	}
 
-	fmt.Fprintln(cli.Out(), "      turning failover off; if this command fails, turn it on again with:")
+	if len(volumes) > 0 {
+		fmt.Fprintln(cli.Out(), "      turning failover off; if this command fails, turn it on again with:")
+	}
 	for _, v := range volumes {
 		fmt.Fprintf(cli.Out(), "        shoal volume update --recover-after %s %s\n", v.Settings.RecoverAfter, v.Ref)
 		if err := setDelay(ctx, v.ID, longestFailoverDelay); err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 )
@@ -88,8 +89,11 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return plan
 	}
 
-	if old.Sleep.IsDormant() {
+	switch in := intent.Of(snap, old, env.Now); {
+	case in.Reason.IsAboutSleep(): // the end of the sleep changes the service, and so brings a new plan
 		return reconcile.Plan{Reasons: []string{"its stack is asleep"}}
+	case in.Effects().Autoscaler == intent.Pause:
+		return reconcile.Plan{Reasons: []string{"it is " + in.Effects().Word}, ReplanAt: env.Now.Add(syncPeriod)}
 	}
 
 	plan.ReplanAt = env.Now.Add(syncPeriod)

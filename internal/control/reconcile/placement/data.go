@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -112,7 +113,7 @@ func (pl *placer) preferLastNode(t *cluster.Task, allowed []*candidate) []*candi
 	mayHaveData := adopts || (behavior.KeepsAnonymousVolumes && t.KeepsData && !behavior.FindsImageVolumes)
 
 	svc, exists := store.Get[*cluster.Service](pl.nodes.snap, t.ServiceID)
-	isAsleep := exists && svc.Sleep.IsDormant()
+	isAsleep := exists && intent.OfSleep(svc).IsAboutSleep()
 	if t.IsSide() || (!mayHaveData && !isAsleep) {
 		return allowed
 	}

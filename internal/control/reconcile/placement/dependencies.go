@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -16,7 +17,7 @@ type dependencyCache struct {
 // waitReason describes the unmet dependencies of the task's service, or returns "" if there are none.
 func (c *dependencyCache) waitReason(t *cluster.Task) string {
 	// A job or a command may have one try, and must not meet a database that is still starting.
-	if (t.JobIteration != nil || t.IsOneOff()) && c.snap.HasDormantServices(t.Labels[cluster.LabelStack]) {
+	if (t.JobIteration != nil || t.IsOneOff()) && c.isStackAsleep(t.Labels[cluster.LabelStack]) {
 		return "waits for its stack to wake"
 	}
 
@@ -51,6 +52,16 @@ func (c *dependencyCache) waitReason(t *cluster.Task) string {
 	return reason
 }
 
+// isStackAsleep reports whether services of a stack are falling asleep, asleep or waking.
+func (c *dependencyCache) isStackAsleep(stack string) bool {
+	for s := range c.snap.Sleepers() {
+		if s.Spec.Labels[cluster.LabelStack] == stack && intent.OfSleep(s).IsAboutSleep() {
+			return true
+		}
+	}
+	return false
+}
+
 // dependenciesChanged reports whether an event changes how many unmet dependencies a service has, or ends its sleep.
 func dependenciesChanged(e store.Event) bool {
 	old, _ := e.Old.(*cluster.Service)
@@ -59,6 +70,6 @@ func dependenciesChanged(e store.Event) bool {
 		return false
 	}
 
-	hasWoken := old.Sleep.IsDormant() && (s == nil || !s.Sleep.IsDormant())
+	hasWoken := intent.OfSleep(old).IsAboutSleep() && (s == nil || !intent.OfSleep(s).IsAboutSleep())
 	return hasWoken || (s != nil && len(old.UnmetDependencies()) != len(s.UnmetDependencies()))
 }

@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/gap"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -21,7 +22,7 @@ func (b *planBuilder) trackGap() {
 	}
 
 	stopGroup, staysReady := b.findLastStop()
-	isWanted := (b.svc.Spec.Mode.Replicated == nil || b.svc.Replicas() > 0) && !b.isAsleep()
+	isWanted := intent.Order(b.snap, b.stored).Effects().Visitors != intent.VisitorsFail && !b.isAsleep()
 
 	switch next := cluster.NewGap(&b.stored.Spec, b.env.Now); {
 	case isWanted && !staysReady && stopGroup >= 0 && next.IsOpen() && b.snap.ManagersSupport(cluster.Level7):

@@ -1,28 +1,19 @@
 package service
 
 import (
-	"slices"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 )
-
-// isStoppedForRestore reports whether the service must not run, because its stack is replacing its data.
-func isStoppedForRestore(snap *store.Snapshot, svc *cluster.Service) bool {
-	stack := snap.StackOf(svc)
-	return stack.IsStoppedForRestore() || (stack.IsDrainingForRestore() && svc.WantsEdge())
-}
 
 // stoppedServices returns the services that the event of a stack stops or starts.
 func stoppedServices(snap *store.Snapshot, e store.Event) (keys []reconcile.Key) {
 	old, _ := e.Old.(*cluster.Stack)
 	stack, _ := e.New.(*cluster.Stack)
-	hasSameCheck := slices.Equal(listStoppedForWriteCheck(old), listStoppedForWriteCheck(stack))
-	hasSameDrain := old.IsDrainingForRestore() == stack.IsDrainingForRestore()
-	if hasSameCheck && hasSameDrain && old.IsStoppedForRestore() == stack.IsStoppedForRestore() {
+	if intent.GivesSameOrders(old, stack) {
 		return nil
 	}
 

@@ -51,6 +51,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -264,10 +265,10 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	b, hasTemplate := newPlanBuilder(snap, svc, env)
-	switch {
-	case isStoppedForRestore(snap, svc):
+	switch intent.Order(snap, svc) {
+	case intent.Restoring:
 		b.stopForRestore()
-	case b.isStoppedForWriteCheck():
+	case intent.CheckingWrites:
 		b.stopForWriteCheck()
 	default:
 		b.reconcileTasks(hasTemplate)

@@ -1,26 +1,10 @@
 package service
 
 import (
-	"slices"
-
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/volume/homes"
 )
-
-// listStoppedForWriteCheck returns the IDs of the services that a stack's rollout wants stopped, so that their volumes
-// can be scanned at rest. The stack may be nil.
-func listStoppedForWriteCheck(stack *cluster.Stack) []string {
-	if check := stack.ActiveWriteCheck(); check != nil {
-		return check.Stopping
-	}
-	return nil
-}
-
-func (b *planBuilder) isStoppedForWriteCheck() bool {
-	return slices.Contains(listStoppedForWriteCheck(b.snap.StackOf(b.stored)), b.svc.ID)
-}
 
 // stopForWriteCheck replaces each task that may run the service's template by a task that waits. The waiting task
 // starts if the service keeps that template, and is replaced like any outdated task if the service goes back.
