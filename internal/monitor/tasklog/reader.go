@@ -69,6 +69,7 @@ func (r *Reader) TaskLogs(
 		onLine: onLine,
 		events: make(chan sourceEvent),
 		seen:   map[string]bool{},
+		newest: map[string]time.Time{},
 		warned: map[string]time.Time{},
 	}
 	if !feed.ShowsAttrs() {
@@ -90,6 +91,7 @@ type merger struct {
 	events chan sourceEvent
 
 	seen     map[string]bool      // IDs of the tasks already handled
+	newest   map[string]time.Time // time of the newest line that has arrived, by task ID
 	active   []*source            // sources still reading
 	ready    sourceHeap           // sources with pending lines
 	warned   map[string]time.Time // time of the last warning, by node ID
@@ -214,10 +216,26 @@ func (m *merger) startSources(ctx context.Context, tasks []*cluster.Task) {
 		s.nodeDown = down
 		if m.started { // a task that appears later is shown in full
 			s.opts.Tail = -1
+			m.skipInheritedLines(s)
 		}
 
 		m.active = append(m.active, s)
 		go s.run(ctx)
+	}
+}
+
+// skipInheritedLines keeps a follower from getting a replica's whole log again each time that the replica wakes.
+func (m *merger) skipInheritedLines(s *source) {
+	if !s.task.Resumes {
+		return
+	}
+
+	since := s.task.CreatedAt // in swarm time, which is less exact than a time from the node's own log
+	if newest, ok := m.newest[s.task.Files.From]; ok {
+		since = newest.Add(time.Nanosecond)
+	}
+	if since.After(s.opts.Since) {
+		s.opts.Since = since
 	}
 }
 
@@ -243,6 +261,7 @@ func (m *merger) handleEvent(event sourceEvent) {
 		s.idleSince, s.window = time.Now(), reorderWindow
 	default:
 		s.pending = event.lines
+		m.newest[s.task.ID] = event.lines[len(event.lines)-1].Time
 		heap.Push(&m.ready, s)
 	}
 }

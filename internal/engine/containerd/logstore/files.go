@@ -64,8 +64,8 @@ func timesOf(text []byte) timeRange {
 // logFile is a file that the shim wrote, or a piece of one.
 type logFile struct {
 	source logquery.Source
-	// id is the time and a hash of the original file's first entry. It survives moving and compressing, and changes
-	// when the file is truncated and written again.
+	// id is the time and a hash of the original file's first entry. It survives moving and compressing, also when
+	// the slot's next task continues the log. It changes when the file is truncated and written again.
 	id         string
 	offset     int64     // of a piece, in the original
 	times      timeRange // exact for pieces and small files, otherwise estimated from both ends
@@ -362,7 +362,7 @@ func (l liveLog) identify(handle *os.File) *logFile {
 	}
 
 	first := head[:bytes.IndexByte(head, '\n')+1]
-	sum := sha256.Sum256(append([]byte(l.source.TaskID), first...))
+	sum := sha256.Sum256(append([]byte(l.source.Service+"."+l.source.Slot), first...))
 	f.id = fmt.Sprintf("%016x%x", timesOf(first).last, sum[:6])
 
 	f.times = times
