@@ -186,7 +186,7 @@ func (b *planBuilder) findPresentObstacle(s stack) string {
 	if obstacle := b.findLastingObstacle(s); obstacle != "" {
 		return obstacle
 	}
-	if t, obstacle := placement.FindStranded(b.snap, s.sleepers, b.env.Now); t != nil {
+	if t, obstacle := placement.FindDisplaced(b.snap, s.sleepers, b.env.Now); t != nil {
 		return "task " + t.Name() + " could not start again: " + obstacle
 	}
 	return ""

@@ -22,8 +22,13 @@ func (pl *placer) preferNodeWithFiles(t *cluster.Task, allowed []*candidate) []*
 		return allowed
 	}
 
-	isMakingRoom := only[0].blocked == noFilter && source.OccupiesNode() && !source.WantsToRun()
-	if pl.failingFilter(only[0]) == noFilter || isMakingRoom {
+	node := only[0]
+	if t.Resumes { // a nearly full disk would not have moved a replica that stays awake
+		node = node.asOwner()
+	}
+
+	isMakingRoom := node.blocked == noFilter && source.OccupiesNode() && !source.WantsToRun()
+	if pl.failingFilter(node) == noFilter || isMakingRoom {
 		return only
 	}
 	return allowed

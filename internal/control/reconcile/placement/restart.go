@@ -13,6 +13,24 @@ import (
 // FindStranded rehearses a stop of all tasks of the services, and a start with their present specs. It returns a
 // running task whose successor would get no node, and the reason, or nil.
 func FindStranded(snap *store.Snapshot, services []*cluster.Service, now time.Time) (_ *cluster.Task, obstacle string) {
+	return rehearseRestart(snap, services, now, (*placer).findObstacle)
+}
+
+// FindDisplaced is like [FindStranded], but each successor needs its predecessor's node, which has the replica's files.
+func FindDisplaced(
+	snap *store.Snapshot,
+	services []*cluster.Service,
+	now time.Time,
+) (_ *cluster.Task, obstacle string) {
+	return rehearseRestart(snap, services, now, (*placer).findObstacleInPlace)
+}
+
+func rehearseRestart(
+	snap *store.Snapshot,
+	services []*cluster.Service,
+	now time.Time,
+	findObstacle func(pl *placer, next, old *cluster.Task) string,
+) (_ *cluster.Task, obstacle string) {
 	nodes, placers := newNodeSet(snap), map[*cluster.Service]*placer{}
 	running := map[*cluster.Service][]*cluster.Task{}
 	for _, svc := range services {
@@ -29,7 +47,7 @@ func FindStranded(snap *store.Snapshot, services []*cluster.Service, now time.Ti
 
 	for _, svc := range services {
 		for _, old := range running[svc] {
-			if obstacle := placers[svc].findObstacle(homes.NextTask(svc, old.Slot), old); obstacle != "" {
+			if obstacle := findObstacle(placers[svc], homes.NextTask(svc, old.Slot), old); obstacle != "" {
 				return old, obstacle
 			}
 		}
@@ -57,4 +75,17 @@ func (pl *placer) findObstacle(next, old *cluster.Task) string {
 		return ""
 	}
 	return pl.rejectionMessage(next)
+}
+
+// findObstacleInPlace is like findObstacle, but accepts only the node of old.
+func (pl *placer) findObstacleInPlace(next, old *cluster.Task) string {
+	filter := filterReady
+	if own := pl.candidateOn(old.NodeID); len(own) > 0 {
+		filter = pl.failingFilter(own[0].asOwner())
+	}
+
+	if obstacle := pl.findObstacle(next, old); obstacle != "" || filter == noFilter {
+		return obstacle
+	}
+	return "its files are on a node that takes no such task now"
 }
