@@ -3,9 +3,14 @@ package agent
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 )
 
@@ -15,6 +20,56 @@ func (r *runner) filesSource() string {
 	return t.Name() + "." + t.Files.From
 }
 
+// moveOptions lets a task continue the log after a sleep. A task that has failed keeps its log, which tells why.
+func (r *runner) moveOptions() engine.MoveOptions {
+	t := r.currentTask()
+	return engine.MoveOptions{WithLog: t.Resumes && t.Files.Failures == 0}
+}
+
+// findSleptContainer returns the container that the task resumes, or nil if there is none on this node.
+func (r *runner) findSleptContainer(ctx context.Context) (*container.InspectResponse, error) {
+	if !r.currentTask().Resumes {
+		return nil, nil
+	}
+
+	slept, err := r.inspectByName(ctx, r.filesSource())
+	if errdefs.IsNotFound(err) {
+		return nil, nil
+	}
+	return slept, err
+}
+
+// chooseImage returns the name of the image for the task's container. After a sleep that is the image of slept, even if
+// its tag has moved, because files only fit the image that they were written on.
+func (r *runner) chooseImage(taskCtx context.Context, slept *container.InspectResponse) (string, error) {
+	t := r.currentTask()
+	if slept == nil {
+		return r.ensureImage(taskCtx, t)
+	}
+
+	ctx, cancel := context.WithTimeout(taskCtx, inspectTimeout)
+	defer cancel()
+
+	for _, name := range []string{slept.Config.Image, slept.Image} {
+		if img, err := r.agent.cfg.Engine.InspectImage(ctx, name, nil); err == nil && img.ID == slept.Image {
+			return name, nil
+		}
+	}
+	return r.ensureImage(taskCtx, t)
+}
+
+// inheritAnonymousVolumes makes spec mount the anonymous volumes of slept, which may be nil, in place of new ones. As
+// with --volumes-from, they are removed with the last container that has them.
+func inheritAnonymousVolumes(spec *engine.Spec, slept *container.InspectResponse) {
+	if slept == nil {
+		return
+	}
+
+	isAnonymous := func(m mount.Mount) bool { return m.Type == mount.TypeVolume && m.Source == "" }
+	spec.HostConfig.Mounts = slices.DeleteFunc(slices.Clone(spec.HostConfig.Mounts), isAnonymous)
+	spec.HostConfig.VolumesFrom = []string{slept.ID}
+}
+
 // takeOverFiles moves the files of the slot's previous container into the task's, which is about to start. The
 // container stays fresh if the files are on another node, were pruned, or belong to an earlier image of the same tag.
 func (r *runner) takeOverFiles(ctx context.Context) error {
@@ -22,7 +77,7 @@ func (r *runner) takeOverFiles(ctx context.Context) error {
 		return nil
 	}
 
-	err := r.agent.cfg.Engine.MoveFiles(ctx, r.filesSource(), r.containerID, engine.MoveOptions{})
+	err := r.agent.cfg.Engine.MoveFiles(ctx, r.filesSource(), r.containerID, r.moveOptions())
 	switch {
 	case errdefs.IsNotFound(err), errdefs.IsConflict(err):
 		r.log.Info("starting without the files of the previous container", "reason", err)
@@ -42,6 +97,42 @@ func (r *runner) returnFiles(ctx context.Context) error {
 
 	r.hasTakenFiles = false
 	return callEngine(ctx, func(ctx context.Context) error {
-		return r.agent.cfg.Engine.MoveFiles(ctx, r.containerID, r.filesSource(), engine.MoveOptions{})
+		return r.agent.cfg.Engine.MoveFiles(ctx, r.containerID, r.filesSource(), r.moveOptions())
 	})
+}
+
+// ListSleepingTasks returns the IDs of the tasks whose containers a replica may need when it wakes: those of a service
+// that may sleep, unless a later task of their slot runs here. isKnown is false until a manager has sent the tasks.
+//
+// It does not go by [cluster.TaskFiles], because a task can stop before its successor has reached the node.
+func (a *Agent) ListSleepingTasks() (ids []string, isKnown bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	slots := map[string][]*runner{}
+	for _, r := range a.runners {
+		if t := r.currentTask(); !t.IsSide() && t.JobIteration == nil {
+			slots[t.SlotClaim()] = append(slots[t.SlotClaim()], r)
+		}
+	}
+
+	maySleep := func(r *runner) bool {
+		return cluster.MaySleep(&swarm.ServiceSpec{Annotations: r.currentTask().Annotations})
+	}
+	for _, slot := range slots {
+		if !slices.ContainsFunc(slot, maySleep) { // a task from before the label was added lacks it
+			continue
+		}
+
+		for _, r := range slot {
+			supersedes := func(later *runner) bool {
+				isLater := later.currentTask().CreatedAt.After(r.currentTask().CreatedAt)
+				return isLater && later.state() == swarm.TaskStateRunning
+			}
+			if !slices.ContainsFunc(slot, supersedes) {
+				ids = append(ids, r.id)
+			}
+		}
+	}
+	return ids, a.synced
 }

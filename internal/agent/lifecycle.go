@@ -133,7 +133,12 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	addNetworks(t, &spec, r.agent.currentOverlays())
 	fitToClient(t, &spec)
 
-	spec.Config.Image, err = r.ensureImage(taskCtx, t)
+	slept, err := r.findSleptContainer(taskCtx)
+	if err != nil {
+		return err
+	}
+
+	spec.Config.Image, err = r.chooseImage(taskCtx, slept)
 	if err != nil {
 		return imageError{err}
 	}
@@ -153,6 +158,7 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 		return err
 	}
 
+	inheritAnonymousVolumes(&spec, slept)
 	return r.createAndStart(ctx, taskCtx, spec)
 }
 

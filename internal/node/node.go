@@ -397,7 +397,7 @@ func (n *localNode) wireAPI(m Machine) {
 	})
 	n.api = httpapi.New(httpapi.Config{
 		Version:     n.version,
-		Containers:  taskGuard{eng, n.member.Load},
+		Containers:  n.guardTasks(eng),
 		Images:      eng,
 		Volumes:     eng,
 		Disk:        eng,

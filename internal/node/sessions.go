@@ -77,7 +77,7 @@ func (c sessionConn) Close() error {
 
 // DialContainer connects to a port inside a container of this node.
 func (b oneOffBackend) DialContainer(ctx context.Context, id string, port uint16) (tunnel.Conn, error) {
-	end, err := taskGuard{b.node.engine, b.node.member.Load}.openSession(ctx, id)
+	end, err := b.node.guardTasks(b.node.engine).openSession(ctx, id)
 	if err != nil {
 		return nil, err
 	}

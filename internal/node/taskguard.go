@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,11 +14,78 @@ import (
 )
 
 // taskGuard is the engine as the API's clients see it. They cannot start a task's container where it could write to a
-// volume together with its predecessor or successor.
+// volume together with its predecessor or successor, and do not clean up what a sleeping replica keeps.
 type taskGuard struct {
 	Engine
 	// member returns nil unless the swarm looks after the node's tasks, which it does not on a locked or damaged one.
 	member func() *member
+	// isSuspended reports whether the node is such a one.
+	isSuspended func() bool
+}
+
+func (n *localNode) guardTasks(e Engine) taskGuard {
+	return taskGuard{Engine: e, member: n.member.Load, isSuspended: func() bool { return n.suspended.Load() != nil }}
+}
+
+// Prune spares the containers of sleeping replicas. Until the node knows which those are, it spares those of all tasks.
+func (g taskGuard) Prune(ctx context.Context, filters map[string][]string) (container.PruneReport, error) {
+	spared := slices.Clone(filters["label!"])
+	tasks, isKnown := g.listSleepingTasks()
+	if !isKnown {
+		spared = append(spared, labelTaskID)
+	}
+	for _, id := range tasks {
+		spared = append(spared, labelTaskID+"="+id)
+	}
+
+	narrowed := map[string][]string{}
+	maps.Copy(narrowed, filters)
+	narrowed["label!"] = spared
+	return g.Engine.Prune(ctx, narrowed)
+}
+
+func (g taskGuard) Remove(ctx context.Context, name string, force bool) error {
+	if err := g.checkRemoval(ctx, name, force); err != nil {
+		return err
+	}
+	return g.Engine.Remove(ctx, name, force)
+}
+
+func (g taskGuard) Purge(ctx context.Context, name string, force bool) error {
+	if err := g.checkRemoval(ctx, name, force); err != nil {
+		return err
+	}
+	return g.Engine.Purge(ctx, name, force)
+}
+
+// checkRemoval protects a sleeping replica like a running one, for example from "docker rm $(docker ps -aq)".
+func (g taskGuard) checkRemoval(ctx context.Context, name string, force bool) error {
+	if force {
+		return nil
+	}
+
+	c, err := g.Inspect(ctx, name)
+	if err != nil || c.State.Running || c.Config.Labels[labelTaskID] == "" {
+		return nil // the removal itself reports what is wrong
+	}
+
+	if tasks, _ := g.listSleepingTasks(); slices.Contains(tasks, c.Config.Labels[labelTaskID]) {
+		return errdefs.ErrConflict.WithMessage("cannot remove container " + name + ": its service may sleep, and " +
+			"need its files when it wakes: use --force to remove it anyway")
+	}
+	return nil
+}
+
+// listSleepingTasks is like the agent's method. A node outside a swarm knows that it has no such tasks.
+func (g taskGuard) listSleepingTasks() (ids []string, isKnown bool) {
+	m := g.member()
+	if m == nil {
+		return nil, !g.isSuspended()
+	}
+	if agent := m.agent.Load(); agent != nil {
+		return agent.ListSleepingTasks()
+	}
+	return nil, false
 }
 
 func (g taskGuard) Start(ctx context.Context, name string) error {

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -22,21 +23,39 @@ const (
 
 // inheritIdentity gives a new task its replica's host name, and says whose files it starts with.
 func (b *planBuilder) inheritIdentity(t *cluster.Task) {
-	if !cluster.KeepsIdentity(&b.svc.Spec) || !b.snap.ManagersSupport(cluster.Level6) {
+	keepsIdentity := cluster.KeepsIdentity(&b.svc.Spec)
+	mayInherit := keepsIdentity || cluster.MaySleep(&b.svc.Spec)
+	if !mayInherit || !b.snap.ManagersSupport(cluster.Level6) {
 		return
 	}
-
-	t.Hostname = b.chooseHostname(t)
+	if keepsIdentity {
+		t.Hostname = b.chooseHostname(t)
+	}
 
 	claim, ok := store.Get[*cluster.Claim](b.snap, t.SlotClaim())
-	if !ok || !cluster.KeepsFiles(&b.svc.Spec) {
+	if !ok {
+		return
+	}
+	previous, ok := store.Get[*cluster.Task](b.snap, claim.Owner)
+	if !ok || previous.IsCanary() {
 		return
 	}
 
-	previous, ok := store.Get[*cluster.Task](b.snap, claim.Owner)
-	if ok && !previous.Moving && !previous.IsCanary() && t.MayInheritFilesOf(previous) {
+	// A program that fails as it wakes, perhaps because its database is not up yet, would not have failed awake.
+	isWakingUp := previous.Resumes && !hasWorked(previous)
+	switch {
+	case (b.isAsleep() || isWakingUp) && previous.MatchesService(b.svc):
+		b.resumeFrom(t, previous)
+	case cluster.KeepsFiles(&b.svc.Spec) && !previous.Moving && t.MayInheritFilesOf(previous):
 		t.Files = b.filesAfter(previous)
 	}
+}
+
+// resumeFrom gives t what previous would still have if it had stayed awake, in every compatibility mode. See ADR 141.
+func (b *planBuilder) resumeFrom(t, previous *cluster.Task) {
+	t.Files = b.filesAfter(previous)
+	t.Resumes = t.Files.From != "" && b.snap.ManagersSupport(cluster.Level8)
+	t.Hostname = cmp.Or(defaultHostnameOf(previous), t.Hostname)
 }
 
 // filesAfter returns the files for the task that follows previous, and has the same template.

@@ -53,7 +53,9 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 	}
 
 	if cur.DesiredState == swarm.TaskStateReady {
-		b.promoteTask(s)
+		if !b.renewSleepingTask(s) {
+			b.promoteTask(s)
+		}
 		return
 	}
 

@@ -54,6 +54,36 @@ func (b *planBuilder) putToSleep(s *slot) {
 	b.replaceTask(s, t, "its stack falls asleep")
 }
 
+// renewSleepingTask replaces a prepared task that would not resume the slot's stopped container, and reports whether it
+// has. Version 0.6.0 prepares such tasks.
+func (b *planBuilder) renewSleepingTask(s *slot) bool {
+	cur := s.current
+	isSleeping := b.isAsleep() || b.stored.Sleep.Is(sleep.Waking)
+	if !isSleeping || cur.Resumes || cur.Files.Failures > 0 || !cur.MatchesService(b.svc) {
+		return false
+	}
+
+	var last *cluster.Task
+	for _, t := range s.tasks {
+		if t.IsKnownToHaveRun() && (last == nil || t.CreatedAt.After(last.CreatedAt)) {
+			last = t
+		}
+	}
+	if last == nil || last.Status.State != swarm.TaskStateShutdown || !last.MatchesService(b.svc) {
+		return false
+	}
+	if cur.Files.From == last.ID && !b.snap.ManagersSupport(cluster.Level8) { // a new task would be no better
+		return false
+	}
+
+	t := b.newTask(s.slotID)
+	t.Attempt = cur.Attempt
+	b.resumeFrom(t, last)
+	b.deferStart(t)
+	b.replaceTask(s, t, "its task would wake without what the replica had")
+	return true
+}
+
 // mustNotStart reports whether new tasks of the service have to wait, because it is asleep or wakes after others.
 func (b *planBuilder) mustNotStart() bool {
 	return b.isAsleep() || (b.stored.Sleep.Is(sleep.Waking) && b.mayWaitForStack() && b.hasWakingDependency())

@@ -1,0 +1,121 @@
+package service_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/sleep"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/reconcile/reap"
+	"shoal.dev/shoal/internal/control/reconcile/service"
+)
+
+// sleeper is a service in the mode "swarm" that starts first, and so keeps nothing from task to task while it is awake.
+type sleeper struct {
+	*plantest.Swarm
+	first string // the ID of the task that ran before the sleep
+}
+
+const firstContainer = "0123456789abcdef"
+
+// newSleeper returns a swarm without a task history, whose one replica has fallen asleep.
+func newSleeper(t *testing.T) sleeper {
+	s := sleeper{Swarm: plantest.New(t)}
+	record := &cluster.Swarm{}
+	record.Spec.Orchestration.TaskHistoryRetentionLimit = new(int64(0))
+	s.Put(record)
+	s.Node("n1")
+	s.Service("web", 1, func(v *cluster.Service) {
+		v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelSleepAfter: "1m"}
+		v.Spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
+	})
+	s.settle()
+
+	s.first = s.current().ID
+	s.run(firstContainer)
+	s.enter(sleep.Asleep)
+	s.end(s.first, swarm.TaskStateShutdown, "shutdown")
+	return s
+}
+
+func (s sleeper) settle() {
+	s.Now = s.Now.Add(10 * time.Second)
+	s.Settle(service.Planner{}, reap.Planner{})
+}
+
+func (s sleeper) current() *cluster.Task {
+	return plantest.Get[*cluster.Task](s.Swarm, plantest.Get[*cluster.Claim](s.Swarm, cluster.ClaimSlot("web", 1)).Owner)
+}
+
+// enter sets the service's phase, or wakes it for good if that is empty.
+func (s sleeper) enter(phase sleep.Phase) {
+	plantest.Change(s.Swarm, "web", func(v *cluster.Service) {
+		v.Sleep = nil
+		if phase != "" {
+			v.Sleep = &sleep.State{Phase: phase, Since: s.Now}
+		}
+	})
+	s.settle()
+}
+
+func (s sleeper) run(containerID string) {
+	plantest.Change(s.Swarm, s.current().ID, func(t *cluster.Task) {
+		t.NodeID, t.RunningAt, t.Status.State = "n1", s.Now, swarm.TaskStateRunning
+		t.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: containerID}
+	})
+}
+
+func (s sleeper) end(id string, state swarm.TaskState, message string) {
+	plantest.Change(s.Swarm, id, func(t *cluster.Task) {
+		t.NodeID, t.EndedAt, t.Status.State, t.Status.Message = "n1", s.Now, state, message
+	})
+	s.settle()
+}
+
+func (s sleeper) wantResumed(when, from string) {
+	s.Helper()
+	got, hostname := s.current(), firstContainer[:cluster.HostnameLength]
+	if !got.Resumes || got.Files.From != from || got.Hostname != hostname {
+		s.Errorf("%s: got Resumes %v, files from %q and host name %q; want true, %q and %q",
+			when, got.Resumes, got.Files.From, got.Hostname, from, hostname)
+	}
+	plantest.Get[*cluster.Task](s.Swarm, from) // or its node would remove the container
+}
+
+func TestSleepKeepsAReplicaInEveryMode(t *testing.T) {
+	s := newSleeper(t)
+	s.wantResumed("asleep", s.first)
+
+	s.enter(sleep.Waking)
+	s.end(s.current().ID, swarm.TaskStateShutdown, cluster.MessageMachineDown)
+	s.wantResumed("after a reboot", s.first)
+
+	crashed := s.current().ID
+	s.run("b" + firstContainer)
+	s.enter("")
+	s.end(crashed, swarm.TaskStateFailed, "")
+	s.wantResumed("after a crash right after waking", crashed)
+
+	s.settle()
+	s.run("c" + firstContainer)
+	s.Now = s.Now.Add(time.Hour)
+	s.end(s.current().ID, swarm.TaskStateFailed, "")
+	if got := s.current(); got.Resumes || got.Files.From != "" || got.Hostname != "" {
+		t.Errorf("after a later crash: got %+v, want a fresh container", got)
+	}
+}
+
+func TestATaskThatAnOlderVersionPreparedIsRenewed(t *testing.T) {
+	for _, phase := range []sleep.Phase{sleep.Asleep, sleep.Waking} {
+		s := newSleeper(t)
+		plantest.Change(s.Swarm, s.current().ID, func(t *cluster.Task) {
+			t.Resumes, t.Files, t.Hostname = false, cluster.TaskFiles{}, ""
+		})
+
+		s.enter(phase)
+		s.wantResumed(string(phase), s.first)
+	}
+}

@@ -1,0 +1,136 @@
+package lab_test
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/lab"
+)
+
+// sleepingNotes has a server that starts first. Each start adds its host name to a file in the container and to one in
+// an anonymous volume, and logs a line. The secret makes the server's prepared container useless after a reboot.
+const sleepingNotes = `services:
+  web:
+    image: busybox
+    init: true
+    command: [sh, -c, "mkdir -p /www; hostname >>/www/index.html; hostname >>/scratch/names; echo started;
+      exec httpd -f -h /www"]
+    volumes: [/scratch]
+    secrets: [key]
+    deploy:
+      update_config: {monitor: 1s, order: start-first}
+      labels: {shoal.http: "http://STACK.example.test=80", shoal.sleep-after: 1h}
+secrets:
+  key: {external: true}
+`
+
+// notesStacks names a stack for each compatibility mode.
+var notesStacks = []string{"compose", "swarm"}
+
+// deployNotes deploys the stacks, puts them to sleep, and returns the host names of their servers.
+func (sl sleepLab) deployNotes() (hostnames map[string]string) {
+	sl.createSwarm(1, 1)
+	sl.enableEdge(1)
+	sl.shoal(1, "secret", "create", "key", sl.writeTempFile("key"))
+
+	file := func(stack string) string { return sl.writeTempFile(strings.ReplaceAll(sleepingNotes, "STACK", stack)) }
+	sl.shoal(1, "deploy", "-p", "compose", "-f", file("compose"))
+	sl.shoal(1, "stack", "deploy", "--detach=false", "-c", file("swarm"), "swarm")
+
+	hostnames = map[string]string{}
+	for _, stack := range notesStacks {
+		hostnames[stack] = sl.shoal(1, "exec", stack+"_web.1", "hostname")
+		sl.shoal(1, "stack", "sleep", stack)
+	}
+	return hostnames
+}
+
+func (sl sleepLab) pruneAll() {
+	sl.shoal(1, "system", "prune", "--all", "--volumes", "--force")
+	sl.shoal(1, "volume", "prune", "--all", "--force")
+}
+
+// checkNotes wakes each stack, checks that it has kept all of so many starts, and puts it to sleep again.
+func (sl sleepLab) checkNotes(when string, hostnames map[string]string, starts int) {
+	sl.t.Helper()
+	for stack, hostname := range hostnames {
+		sl.waitFor(time.Minute, stack+" answers "+when, func(context.Context) error {
+			return sl.checkPage(stack, "", hostname)
+		})
+
+		for _, file := range []string{"/www/index.html", "/scratch/names"} {
+			want := strings.TrimSpace(strings.Repeat(hostname+"\n", starts))
+			if got := sl.shoal(1, "exec", stack+"_web.1", "cat", file); got != want {
+				sl.t.Errorf("%s, stack %s: got %q in %s, want %q", when, stack, got, file, want)
+			}
+		}
+
+		container := sl.shoal(1, "ps", "--quiet", "--filter", "name="+stack+"_web")
+		for _, command := range []string{"logs " + container, "compose -p " + stack + " logs",
+			"service logs " + stack + "_web", "logs --swarm stack:" + stack + " started"} {
+			if got := sl.shoal(1, strings.Fields(command)...); strings.Count(got, "started") != starts {
+				sl.t.Errorf("%s: got %q from %q, want %d starts", when, got, command, starts)
+			}
+		}
+		sl.shoal(1, "stack", "sleep", stack)
+	}
+}
+
+func TestSleepKeepsFilesAndLogs(t *testing.T) {
+	sl := newSleepLab(t, lab.Options{})
+	hostnames := sl.deployNotes()
+	limitHistory := func(limit int) { sl.shoal(1, "swarm", "update", "--task-history-limit", fmt.Sprint(limit)) }
+
+	for i, event := range []struct {
+		name string
+		do   func()
+	}{
+		{"docker rm", func() {
+			stopped := sl.shoal(1, "ps", "--quiet", "--filter", "status=exited", "--filter", "name=swarm_web")
+			sl.wantRefusal(1, []string{"need its files"}, "rm", stopped)
+		}},
+		{"a history of one task", func() { limitHistory(1) }},
+		{"no history", func() { limitHistory(0) }},
+		{"another image under the tag", func() {
+			other := sl.shoal(1, "create", "busybox", "false")
+			sl.shoal(1, "commit", other, "busybox")
+		}},
+		{"a restart of the daemon", func() { sl.check(sl.replaceDaemon(1, filepath.Join(sl.Root, "bin/shoald"))) }},
+		{"a power cut", func() {
+			sl.check(sl.Kill(t.Context(), 1))
+			sl.check(sl.Start(t.Context(), 1))
+		}},
+	} {
+		event.do()
+		sl.pruneAll()
+		sl.waitLeader(1, time.Minute)
+		sl.checkNotes("after "+event.name, hostnames, i+2)
+	}
+
+	sl.shoal(1, "stack", "rm", "compose", "swarm")
+	sl.waitFor(time.Minute, "the anonymous volumes go with the stacks", func(context.Context) error {
+		if got := sl.shoal(1, "volume", "ls", "--quiet", "--filter", "label=com.docker.volume.anonymous"); got != "" {
+			return fmt.Errorf("got the volumes %q", got)
+		}
+		return nil
+	})
+}
+
+// TestUpgradeKeepsFilesOfSleepers lets 0.6.0 put stacks to sleep, whose files it would lose.
+func TestUpgradeKeepsFilesOfSleepers(t *testing.T) {
+	old := filepath.Join(releaseClone(t, "0.6.0"), "bin")
+	sl := newSleepLab(t, lab.Options{})
+	sl.check(sl.replaceDaemon(1, filepath.Join(old, "shoald")))
+	hostnames := sl.deployNotes()
+
+	sl.check(sl.replaceDaemon(1, filepath.Join(sl.Root, "bin/shoald")))
+	sl.pruneAll()
+	sl.waitLeader(1, time.Minute)
+	sl.waitVersionReported(1)
+	sl.pruneAll()
+	sl.checkNotes("after the upgrade", hostnames, 2)
+}
