@@ -49,7 +49,7 @@ var limits = []limit{
 	{"internal/cluster/cloudinfo", []string{"internal/cluster"}},
 	{"internal/cluster/mask", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/cluster/preview", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
-	{"internal/monitor/status", []string{"internal/cluster", "internal/cluster/sleep", "internal/cluster/intent"}},
+	{"internal/monitor/status", []string{"internal/cluster", "internal/cluster/shoalapi", "internal/cluster/intent"}},
 	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
 	{"internal/engine", nil},

@@ -328,7 +328,7 @@ func (s story) createStack() {
 	s.Press("Variables and other files")
 	s.Fill("Variables", "TAG=1")
 	s.Press("Show changes", "Deploy this change")
-	s.See("blog_web ok 1/1", "blog_tidy done")
+	s.See("blog_web up 1/1", "blog_tidy done")
 
 	s.Press("blog_tidy", "Run blog_tidy", "Run")
 	s.tl.waitFound(2, "tidied")

@@ -57,9 +57,8 @@ func (r *runner) shutDown(ctx context.Context) bool {
 
 // reportKill notes that the task's program did not stop by itself, unless the task has a more telling finding.
 func (r *runner) reportKill(signal string) {
-	t := r.currentTask()
-	if cluster.BehaviorOf(t.Labels).QueuesRequests && r.currentDiagnosis().finding == nil {
-		r.reportFinding(explainKill(t, signal))
+	if r.currentDiagnosis().finding == nil {
+		r.reportFinding(explainKill(r.currentTask(), signal))
 	}
 }
 

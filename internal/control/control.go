@@ -47,6 +47,8 @@ type Manager struct {
 	CheckDemote func(nodeID string) error
 	// UsageReports returns the latest report of each node, by ID. It may be nil.
 	UsageReports func() map[string]*usage.Report
+	// RecentRequests returns what the edges have counted in the [usage.RecentWindow]. It may be nil.
+	RecentRequests func() usage.RequestSums
 	// UnrecordedAlert returns the alert about an outage in which no alert can be recorded, or nil. It may be nil.
 	UnrecordedAlert func() *cluster.AlertInfo
 	// Applied returns the store version that a node's edge serves. It is called on the leader and may be nil.

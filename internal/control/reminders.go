@@ -30,3 +30,11 @@ func (m *Manager) LatestUsage() map[string]*usage.Report {
 	}
 	return m.UsageReports()
 }
+
+// LatestRequests returns what the edges have counted in the [usage.RecentWindow], which may be nothing.
+func (m *Manager) LatestRequests() usage.RequestSums {
+	if m.RecentRequests == nil {
+		return usage.RequestSums{}
+	}
+	return m.RecentRequests()
+}

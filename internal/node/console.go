@@ -49,6 +49,8 @@ func (n *localNode) observeSwarm() (*view.Swarm, error) {
 			Now:     m.Store().Now(),
 			Leader:  m.Backend().Leader(),
 			Reports: m.UsageReports(),
+
+			Requests: m.RecentRequests(),
 		}
 		if s.Leader == "" {
 			s.NoLeaderSince = s.Now.Add(-m.LeaderlessFor()).Truncate(time.Second)

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -15,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
@@ -178,12 +178,13 @@ func (s metricsSource) Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node
 	return services, nodes
 }
 
-func (s metricsSource) Sleepers() []*cluster.Service {
-	m := s.node.manager()
-	if m == nil || !s.isLeader() {
+func (s metricsSource) Verdicts(ctx context.Context) []shoalapi.Verdict {
+	if !s.isLeader() {
 		return nil
 	}
-	return slices.Collect(m.Store().Snapshot().Sleepers())
+
+	verdicts, _ := stacks.New(s.node.control).Verdicts(ctx, "") // it fails as those of Swarm do
+	return verdicts
 }
 
 func (s metricsSource) Alerts(ctx context.Context) []cluster.AlertStatus {

@@ -67,9 +67,9 @@ func TestStatesAndProblems(t *testing.T) {
 		change func(*fixture)
 		want   string
 	}{
-		"running":   {func(*fixture) {}, "ok"},
+		"running":   {func(*fixture) {}, "up"},
 		"starting":  {setStatus(swarm.TaskStatePreparing, ""), "starting"},
-		"completed": {setStatus(swarm.TaskStateComplete, ""), "ok"},
+		"completed": {setStatus(swarm.TaskStateComplete, ""), "up"},
 		"unplaced":  {setStatus(swarm.TaskStatePending, "no room"), "degraded; shop_api has 1 of 2 tasks: no room"},
 		"failed": {
 			setStatus(swarm.TaskStateFailed, "exit 3"),
@@ -93,21 +93,21 @@ func TestStatesAndProblems(t *testing.T) {
 		"after the update that mends them": {func(f *fixture) {
 			f.restartTask("shop_api-1")
 			edit(f, "shop_api-1-next", func(t *cluster.Task) { t.Attempt = 0 })
-		}, "ok"},
+		}, "up"},
 		"long after the crashes": {func(f *fixture) {
 			f.restartTask("shop_api-1")
 			f.ahead = 11 * time.Minute
-		}, "ok"},
+		}, "up"},
 		"paused": {func(f *fixture) {
 			edit(f, f.service("shop_api").ID, func(s *cluster.Service) {
 				s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStatePaused, Message: "a task failed"}
 			})
-		}, "update paused; the update of shop_api is paused: a task failed"},
+		}, "update paused; shop_api has a paused update: a task failed"},
 		"an alert": {func(f *fixture) { f.fireAlert("shop_api", "task-killed") }, "warning; task-killed: "},
 		"a pending alert of a fact": {
 			func(f *fixture) { f.openAlert("shop_api", "dns-lease") }, "warning; dns-lease: ",
 		},
-		"a pending alert of a figure": {func(f *fixture) { f.openAlert("shop_api", "task-memory") }, "ok"},
+		"a pending alert of a figure": {func(f *fixture) { f.openAlert("shop_api", "task-memory") }, "up"},
 		"a volume without its copy": {func(f *fixture) {
 			v := &cluster.Volume{Name: "data", Home: "node1id", Epoch: 1}
 			v.ID, v.Settings.Copies, v.Users = "v", 1, []cluster.VolumeUser{{Service: "shop_api", Slot: 1}}
@@ -118,7 +118,7 @@ func TestStatesAndProblems(t *testing.T) {
 			edit(f, "shop_api-1", func(t *cluster.Task) {
 				t.JobIteration, t.Status = &swarm.Version{}, swarm.TaskStatus{State: "pending", Err: "no room"}
 			})
-		}, "stuck; the run of shop_api makes no progress: no room"},
+		}, "stuck; shop_api has a run that makes no progress: no room"},
 		"an alert replaces its own problem only": {func(f *fixture) {
 			f.failTask("shop_api-1")
 			f.fireAlert("shop_api", "service-short")

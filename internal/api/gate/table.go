@@ -39,6 +39,7 @@ func openRoutes() []route {
 		operator("POST", shoalapi.PathSilences),
 		operator("DELETE", shoalapi.PathSilence),
 
+		viewer("GET", shoalapi.PathVerdicts),
 		viewer("GET", shoalapi.PathStack),
 		operator("POST", shoalapi.PathStackRevisions),
 		operator("POST", shoalapi.PathStackRollback),

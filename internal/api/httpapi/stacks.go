@@ -18,6 +18,7 @@ type Stacks interface {
 	Sleep
 
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
+	Verdicts(ctx context.Context, stack string) ([]shoalapi.Verdict, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
 	RestoreStack(ctx context.Context, name string, r shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error)
@@ -34,6 +35,10 @@ func (a *api) stackRoutes() []route {
 					"state, `IsDown`, and its diagnosis in `Findings`").
 			query(boolParam("brief", "Skips the content of the revisions")).
 			returns(shoalapi.Stack{}),
+		get(shoalapi.PathVerdicts, with(a.listVerdicts)).previewable().
+			describe("listVerdicts", "Lists for each service what it should be doing, and whether it does").
+			query(textParam("stack", "Lists only the services of this stack")).
+			returns([]shoalapi.Verdict{}),
 		post(shoalapi.PathStackRevisions, with(a.submitStack)).onLeader().previewable().
 			describe("submitRevision", "Accepts or refuses a revision as a whole, and begins its rollout").
 			takes(shoalapi.Submission{}).returns(shoalapi.Submitted{}),
@@ -58,6 +63,14 @@ func (a *api) inspectStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, stack)
+}
+
+func (a *api) listVerdicts(c *call) error {
+	verdicts, err := a.Stacks.Verdicts(c.Context(), c.query.Get("stack"))
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, verdicts)
 }
 
 func (a *api) submitStack(c *call) error {

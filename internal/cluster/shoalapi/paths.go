@@ -159,3 +159,6 @@ const (
 
 	PathTaskShell Pattern = Prefix + "/tasks/{id}/shell"
 )
+
+// AlertsGuide is the Command of the reminders at [PathReminders] that are about a receiver which was never set up.
+const AlertsGuide = "shoal docs alerts"

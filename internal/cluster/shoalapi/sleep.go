@@ -23,7 +23,8 @@ const (
 	Awake         SleepState = "awake"
 	FallingAsleep SleepState = "falling asleep" // some of its tasks have yet to stop
 	Asleep        SleepState = "asleep"
-	Waking        SleepState = "waking" // it waits for memory, or some of its tasks have yet to start
+	Waking        SleepState = "waking"         // it waits for memory, or some of its tasks have yet to start
+	UnableToWake  SleepState = "unable to wake" // its tasks are stopped, and a request would not start them
 )
 
 // StackSleep describes the sleep of a stack.
@@ -39,11 +40,15 @@ type StackSleep struct {
 	Cause sleep.Cause `json:",omitempty"`
 	// Reason says why the stack is still awake, or cannot wake yet.
 	Reason string `json:",omitempty"`
+	// Trouble says why the stack is down, because it cannot wake.
+	Trouble string `json:",omitempty"`
 }
 
 // String returns a clause such as "asleep, until the next request".
 func (s StackSleep) String() string {
 	switch {
+	case s.Trouble != "":
+		return "down, and cannot wake: " + s.Trouble
 	case s.State == Asleep:
 		return "asleep, until the next request"
 	case s.State == Waking && s.Reason != "":

@@ -191,6 +191,8 @@ type Stack struct {
 	Reminders []string `json:",omitempty"`
 	// ChangesByHand lists those that the next deploy would undo. A brief answer lacks them.
 	ChangesByHand []HandChange `json:",omitempty"`
+	// Alerts lists those of the stack that fire and are not silenced, the worst first. A brief answer lacks them.
+	Alerts []cluster.AlertStatus `json:",omitempty"`
 
 	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.
@@ -217,12 +219,16 @@ type StackRevision struct {
 type StackService struct {
 	Name string
 	ID   string // empty if the rollout has yet to create it
-	// State and Reason are the verdict of package status.
+	// Verdict says whether the service is as it should be. Versions up to 0.6 leave it out.
+	Verdict *Verdict `json:",omitempty"`
+	// State says how far its current spec has come: "up", "starting", "updating" or "failed". Reason says why.
 	State  string
 	Reason string `json:",omitempty"`
 	// Findings says what is wrong with the service, the most telling first.
 	Findings []cluster.Finding `json:",omitempty"`
-	// IsDown means that the service should serve, and has no task that runs and can be reached.
+	// EarlyFindings says what tasks are still waiting for whose start is not late yet.
+	EarlyFindings []cluster.Finding `json:",omitempty"`
+	// IsDown means that the service should serve, and has no task that runs and can be reached, even if it is starting.
 	IsDown bool `json:",omitempty"`
 	// RequiresSignIn means that the edge admits only visitors who have signed in to the team's console.
 	RequiresSignIn bool `json:",omitempty"`

@@ -31,7 +31,8 @@ func TestStatusNamesTheFaultOfADiskOnce(t *testing.T) {
 		plantest.Change(r.Swarm, node, func(n *cluster.Node) { n.DiskFull = 100 })
 		reports := map[string]*usage.Report{node: {Limits: &usage.Limits{DiskFault: usage.DiskNoInodes}}}
 
-		reminders := stacks.InspectStack(t.Context(), r.Store.Snapshot(), reports, "s", r.Now, true).Reminders
+		measured := stacks.Measured{Reports: reports}
+		reminders := stacks.InspectStack(t.Context(), r.Store.Snapshot(), measured, "s", r.Now, true).Reminders
 		r.wantMention(reminders, node+" has a full disk, with no inodes left")
 		if len(reminders) != 1 {
 			r.Errorf("got %q, want one reminder", reminders)

@@ -23,15 +23,22 @@ func (c *Controller) Stack(ctx context.Context, name string, isBrief bool) (*sho
 	if err != nil {
 		return nil, err
 	}
-	return InspectStack(ctx, snap, m.LatestUsage(), name, m.Store.Now(), isBrief), nil
+	return InspectStack(ctx, snap, Measured{m.LatestUsage(), m.LatestRequests()}, name, m.Store.Now(), isBrief), nil
 }
 
-// InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent. reports
-// holds the nodes' latest reports by node ID, and may be nil.
+// Measured holds what a manager knows besides the records. Either part may be zero.
+type Measured struct {
+	// Reports has the nodes' latest reports, by node ID.
+	Reports map[string]*usage.Report
+	// Requests is what the edges have counted in the [usage.RecentWindow].
+	Requests usage.RequestSums
+}
+
+// InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent.
 func InspectStack(
 	ctx context.Context,
 	snap *store.Snapshot,
-	reports map[string]*usage.Report,
+	measured Measured,
 	name string,
 	now time.Time,
 	isBrief bool,
@@ -48,11 +55,12 @@ func InspectStack(
 
 	out.Maintenance = inspectMaintenance(snap, name)
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
-	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, reports, name),
+	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, measured.Reports, name),
 		describeOpenDatabases(snap, name))
 
 	if !isBrief {
 		out.ChangesByHand = findHandChanges(snap, name).listUndoneByDeploy(snap)
+		out.Alerts = listFiringAlerts(reader, snap, name, now)
 	}
 
 	out.HasVariables, out.Sleep = hasVariables(snap, name), describeSleep(snap, name, now)
@@ -83,24 +91,27 @@ func InspectStack(
 		out.Timeline = history.Timeline()
 	}
 
+	signals := GatherSignals(snap, measured.Requests, now)
 	for _, s := range snap.StackServices(name) {
-		verdict := view.Verdict(s.Spec.Name)
-		if verdict.State == status.Up && s.JobStatus == nil {
-			verdict.Reason = describeRestarts(snap, s, now)
+		progress, assessed := view.Verdict(s.Spec.Name), status.Assess(snap, s, now, signals, status.ForPeople)
+		if restarts := assessed.Restarts; progress.State == status.Up && s.JobStatus == nil && restarts.Count > 0 {
+			progress.Reason = status.KeepsRestarting + ": " + status.DescribeTask(snap, restarts.Last)
 		}
 
 		out.Services = append(out.Services, shoalapi.StackService{
 			Name:     s.Spec.Name,
 			ID:       s.ID,
-			State:    string(verdict.State),
-			Reason:   verdict.Reason,
+			Verdict:  new(assessed.Verdict),
+			State:    string(progress.State),
+			Reason:   progress.Reason,
 			Findings: diagnose(snap, stack, s, now),
-			IsDown:   status.IsDown(snap, s, now),
+			IsDown:   assessed.LacksServer(),
 			Revision: findRevisionOf(snap, s, outcomes, revisions),
 			Ports:    s.Endpoint.Ports,
 			Steps:    control.InspectSteps(reader, snap, s),
 			Canary:   control.InspectCanaries(reader, snap, s),
 
+			EarlyFindings:  status.ListEarlyFindings(snap, s, now),
 			RequiresSignIn: s.WantsEdge() && snap.RequiresSignIn(s),
 		})
 	}
@@ -118,15 +129,6 @@ func diagnose(snap *store.Snapshot, stack *cluster.Stack, s *cluster.Service, no
 	return slices.DeleteFunc(status.Diagnose(snap, s, now), func(f cluster.Finding) bool {
 		return isUntouched && f.WasRolledBack
 	})
-}
-
-// describeRestarts returns what the console holds against a service that is up, or "".
-func describeRestarts(snap *store.Snapshot, s *cluster.Service, now time.Time) string {
-	restarts := status.JudgeStanding(snap, s, now, status.ForPeople).Restarts
-	if restarts.Count == 0 {
-		return ""
-	}
-	return "keeps restarting: " + status.DescribeTask(snap, restarts.Last)
 }
 
 // findRevisionOf returns the number of the newest revision with the spec that a service's replicas get, or 0.

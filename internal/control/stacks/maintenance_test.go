@@ -143,7 +143,7 @@ func TestViewerDoesNotLearnWhoGetsThrough(t *testing.T) {
 		"operator:shop": "true [::1/128] https://shop.test/.well-known/shoal/sign-in",
 		"viewer:shop":   "true [] ",
 	} {
-		m := stacks.InspectStack(w.holding(grant), w.Replica(), nil, "shop", time.Now(), true).Maintenance
+		m := stacks.InspectStack(w.holding(grant), w.Replica(), stacks.Measured{}, "shop", time.Now(), true).Maintenance
 		if got := fmt.Sprintf("%t %v %s", m.IsOn, m.Allow, m.SignInURL); got != want {
 			t.Errorf("%s gets %q, want %q", grant, got, want)
 		}

@@ -118,15 +118,18 @@ var publicFields = map[string]string{
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
 	"shoalapi.Stack": "Unmigrated Reminders Sleep TakesSubmissions SupportsSafeDeploys IsProtected " +
-		"Revisions RollbackTarget Stages Services ChangesByHand Maintenance Timeline",
+		"Revisions RollbackTarget Stages Services ChangesByHand Maintenance Timeline Alerts",
 	"shoalapi.TimelineEntry":    "Kind Name At Revision Summary Volumes EndsAt IsChosen",
 	"shoalapi.RestoredVolume":   "Name Node Source At Size",
 	"shoalapi.StackMaintenance": "IsOn Since By HasOwnPage RetryAfter",
-	"shoalapi.StackSleep":       "State Services After Since Cause Reason",
+	"shoalapi.StackSleep":       "State Services After Since Cause Reason Trouble",
 	"shoalapi.HandChange":       "Service Kind Setting Replicas Image IsKept Who At",
 	"shoalapi.StackRevision":    "Outcome CreatedAt Services Files Commit",
-	"shoalapi.StackService":     "Name ID State Reason Findings IsDown WaitsFor Revision Ports Steps Canary RequiresSignIn",
+	"shoalapi.Verdict":          "ID Name Stack Intent Health State Problem Cause Rule Running Wanted",
+	"intent.Intent":             "Reason Until Trouble IsInMaintenance",
 	"shoalapi.Stage":            "Name Services State",
+	"shoalapi.StackService": "Name ID Verdict State Reason Findings EarlyFindings IsDown WaitsFor Revision Ports " +
+		"Steps Canary RequiresSignIn",
 	"cluster.Outcome": "Number ID Origin State Service WentBack Stayed Migrated WasLive WasWritten " +
 		"KeptRestrictions SetAside Connected LeftDataAlone",
 

@@ -12,6 +12,22 @@ func (v View) Stack(name string, s shoalapi.Stack) shoalapi.Stack {
 	for i, service := range shown.Services {
 		shown.Services[i].Reason = v.Message(name, service.Reason)
 		shown.Services[i].Findings = v.Findings(name, service.Findings)
+		shown.Services[i].EarlyFindings = v.Findings(name, service.EarlyFindings)
+		if service.Verdict != nil {
+			shown.Services[i].Verdict = new(v.Verdict(*service.Verdict))
+		}
 	}
+	return shown
+}
+
+// Verdict returns what the person gets of the verdict on a service that they see. Its cause can quote a health check.
+func (v View) Verdict(verdict shoalapi.Verdict) shoalapi.Verdict {
+	if v.SeesValues(verdict.Stack) {
+		return verdict
+	}
+
+	shown := onlyPublic(verdict)
+	shown.Cause = v.Message(verdict.Stack, hideCheckOutput(verdict.Cause))
+	shown.Intent.Trouble = v.Message(verdict.Stack, verdict.Intent.Trouble)
 	return shown
 }

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // NoMajority names the rule that managers check themselves, because there is no leader while it holds.
@@ -36,15 +37,16 @@ func builtIns() []Rule {
 		builtIn("clock", warning, 10*minute, "a node's clock is over 30 s off", eachNode(nodeClock)),
 		builtIn("clock-jump", warning, atOnce, "the leader's clock jumped over 10 min", clockJumped),
 		builtIn("certificate", warning, 10*minute, "a node's certificate expires soon", eachNode(nodeCertificate)),
-		builtIn("service-down", critical, minute/2, "no task of a service runs", eachService(serviceDown)),
-		builtIn("service-short", warning, 2*minute, "fewer tasks run than should", eachService(serviceShort)),
+		builtIn(status.RuleDown, critical, minute/2, "no task of a service runs", eachService(serviceDown)),
+		builtIn(status.RuleShort, warning, 2*minute, "fewer tasks run than should", eachService(serviceShort)),
 		builtIn("service-exited", warning, minute, "a server has exited with code 0", eachService(serviceExited)),
-		builtIn("service-errors", warning, atOnce, "5 % of requests failed in 5 min", eachService(serviceErrors)),
-		builtIn("task-restarts", warning, atOnce, "a task failed 5 times in 10 min", eachService(taskRestarts)),
+		builtIn(status.RuleErrors, warning, atOnce, "5 % of requests failed in 5 min", eachService(serviceErrors)),
+		builtIn(status.RuleRestarts, warning, atOnce, "a task failed 5 times in 10 min", eachService(taskRestarts)),
 		builtIn("task-memory", warning, 10*minute, "a task is over 95 % of its limit", eachService(taskMemory)),
 		builtIn("task-killed", warning, atOnce, "a task ran out of memory", eachService(taskKilled)),
-		builtIn("update-failed", warning, atOnce, "an update paused or rolled back", eachService(updateFailed)),
-		builtIn("job-failed", warning, atOnce, "a scheduled run failed or was skipped", eachService(jobFailed)),
+		builtIn(status.RuleSleepKilled, warning, atOnce, "a task was killed to let it sleep", eachService(sleepKilled)),
+		builtIn(status.RuleUpdateFailed, warning, atOnce, "an update paused or rolled back", eachService(updateFailed)),
+		builtIn(status.RuleJobFailed, warning, atOnce, "a scheduled run failed or was skipped", eachService(jobFailed)),
 		builtIn("site-certificate", warning, 10*minute, "a site gets no new certificate", siteCertificates),
 		builtIn("dns-lease", warning, minute, "a DNS name cannot be published", eachService(leaseFailed)),
 		builtIn("site-lost", critical, minute, "another cluster's DNS lease has expired", eachService(siteLost)),

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -39,10 +40,11 @@ func serviceErrors(w *World, s *service) Verdict {
 	switch {
 	case !w.hasRoute(s):
 		return fine("has no route any more")
+	case s.Verdict.Rule == status.RuleErrors: // most of them fail now, however many have passed in the minutes before
+		return problem("%s", s.Verdict.Problem).because(s.Verdict.Cause + "; " + w.adviseOnErrors(s))
 	case isHigh && r.Errors() >= minErrors:
-		share := formatShare(float64(r.Errors()) / float64(r.Total()))
 		counts := fmt.Sprintf("%d of %d in %s", r.Errors(), r.Total(), formatSpan(sums.Span))
-		return problem("fails %s of its requests", share).because(counts + "; " + w.adviseOnErrors(s))
+		return problem("%s", status.DescribeErrorShare(r.Errors(), r.Total())).because(counts + "; " + w.adviseOnErrors(s))
 	case sums.Span < usage.ErrorWindow && (isHigh || r.Total() == 0), sums.Partial && r.Total() == 0:
 		return unknown() // the missing rounds or edges may have the errors
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -21,19 +23,26 @@ const (
 	maxLimitShare = 0.95
 )
 
+// serviceDown also holds while the only tasks are starting. The alert's time runs from there, and it fires if the start
+// is late.
 func serviceDown(w *World, s *service) Verdict {
 	switch {
-	case s.JobStatus != nil || s.Wanted == 0:
+	case s.JobStatus != nil:
 		return fine("needs no tasks now")
 	case s.Running > 0 && !s.IsUnreachable:
 		return fine("runs again")
-	case s.Sleep.IsDormant() && !s.IsStuck: // it is waking
+	case s.IsExcused():
 		return unknown()
+	case !s.LacksServer():
+		return fine("needs no tasks now")
 	}
 
 	v := w.describeShortage(s)
 	if w.hasGoneLive(s) {
 		v.Wait = 0
+	}
+	if s.Verdict.Health == shoalapi.HealthPending && s.Intent.Effects().Alerts == intent.AlertsFireIfLate {
+		v.Wait = max(v.Wait, s.StartTime)
 	}
 	return v
 }
@@ -57,26 +66,36 @@ func serviceShort(w *World, s *service) Verdict {
 		return fine("needs no tasks now")
 	case s.Running >= s.Wanted:
 		return fine("has all its tasks again")
-	case s.Running == 0, s.IsUnreachable: // service-down takes over
+	case s.IsExcused(), s.LacksServer(): // service-down takes over
 		return unknown()
-	case s.Sleep.IsDormant() && !s.IsStuck: // it is waking
-		return unknown()
-	case status.IsUpdating(&s.Service.Service) && !s.IsStuck: // a long update always lacks a task
+	case status.IsUpdating(&s.Service.Service) && !s.IsStuck && !s.IsTooEarly: // a long update always lacks a task
 		return unknown()
 	}
 	return w.describeShortage(s)
 }
 
 func (w *World) describeShortage(s *service) Verdict {
-	v := problem("has %d of %d tasks", s.Running, s.Wanted)
-	if s.IsUnreachable {
-		v = problem("is unreachable")
+	v := problem("%s", s.Verdict.Problem).because(s.Verdict.Cause)
+	if s.Verdict.Rule != status.RuleDown && s.Verdict.Rule != status.RuleShort {
+		v = problem("%s", s.DescribeShortage()).because(w.describeCause(s))
 	}
+
 	if w.now.Sub(s.UpdatedAt) < deployGrace {
 		v.Wait = deployGrace
 	}
+	return v
+}
 
-	return v.because(w.describeCause(s))
+func sleepKilled(_ *World, s *service) Verdict {
+	switch {
+	case s.Verdict.Rule == status.RuleSleepKilled:
+		return problem("%s", s.Verdict.Problem).because(s.Verdict.Cause)
+	case !cluster.MaySleep(&s.Spec):
+		return fine("no longer sleeps")
+	case s.Intent.Reason == intent.FallingAsleep, status.FindKill(s.Service, s.Slots) != nil:
+		return unknown() // or each visitor would end the alert, and each sleep would send it again
+	}
+	return fine("is no longer killed as it falls asleep")
 }
 
 func (w *World) describeCause(s *service) string {
@@ -123,22 +142,16 @@ func updateFailed(w *World, s *service) Verdict {
 		return problem("has an update that waits for room").because(hint())
 	}
 
-	switch u.State {
-	case swarm.UpdateStatePaused:
-		if status.HasHealedRestart(w.snap, s.Service, w.now) {
-			return fine("is up after its restart")
-		}
-		return problem("has a paused update").because(hint())
-	case swarm.UpdateStateRollbackPaused:
-		return problem("has a paused rollback").because(hint())
-	case swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackCompleted:
-		automatic := s.PreviousSpec == nil // a user's rollback swaps the specs
-		if automatic && w.now.Sub(s.UpdatedAt) < status.RollbackMemory {
-			return problem("was rolled back after a failed update").because(hint())
-		}
+	switch {
+	case status.HasHealedRestart(w.snap, s.Service, w.now):
+		return fine("is up after its restart")
+	case u.State == swarm.UpdateStatePaused, u.State == swarm.UpdateStateRollbackPaused:
+		return problem("%s", status.DescribePause(&s.Service.Service)).because(hint())
+	case status.WasRolledBack(s.Service, w.now):
+		return problem(status.RolledBack).because(hint())
+	case u.State == swarm.UpdateStateRollbackStarted, u.State == swarm.UpdateStateRollbackCompleted:
 		return fine("is on its previous version")
 	}
-
 	return fine("was updated again")
 }
 

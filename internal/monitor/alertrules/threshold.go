@@ -83,6 +83,10 @@ func (t *threshold) judgeService(w *World, s *service) Verdict {
 	switch {
 	case !cluster.MatchesName(t.pattern, s.Spec.Name):
 		return fine("is no longer watched")
+	case t.below && s.IsExcused():
+		return unknown()
+	case t.below && s.Intent.Reason.IsAboutSleep() && !s.IsStuck:
+		return fine("is asleep")
 	case t.measure.OfRequests():
 		return t.judgeRequests(w, s)
 	case s.Running == 0:

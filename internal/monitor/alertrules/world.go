@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // patience is longer than the console's, since an alert wakes somebody.
@@ -47,7 +48,7 @@ type World struct {
 // service holds a service with a summary of its tasks.
 type service struct {
 	*cluster.Service
-	status.Standing
+	status.Assessment
 	// usage is nil if no task was measured. It is partial if a node with a running task has not reported.
 	usage    *usage.Row
 	partial  bool
@@ -66,8 +67,10 @@ func NewWorld(snap *store.Snapshot, now time.Time, signals Signals) *World {
 	for n := range store.List[*cluster.Node](snap) {
 		w.nodes[n.ID] = n
 	}
+
+	forVerdicts := status.Signals{Requests: signals.Requests.Recent, LostVolumes: homes.DescribeLosses(snap, now)}
 	for s := range store.List[*cluster.Service](snap) {
-		w.services[s.ID] = w.summarize(s)
+		w.services[s.ID] = w.summarize(s, forVerdicts)
 	}
 
 	w.addReports()
@@ -94,8 +97,8 @@ func (w *World) addReports() {
 	}
 }
 
-func (w *World) summarize(record *cluster.Service) *service {
-	s := &service{Service: record, Standing: status.JudgeStanding(w.snap, record, w.now, patience)}
+func (w *World) summarize(record *cluster.Service, signals status.Signals) *service {
+	s := &service{Service: record, Assessment: status.Assess(w.snap, record, w.now, signals, patience)}
 	s.partial = slices.ContainsFunc(s.Slots, func(slot status.Slot) bool {
 		t := slot.FindRunning(w.snap)
 		return t != nil && w.nodes[t.NodeID].FeatureLevel() >= cluster.Level2 && w.signals.Reports[t.NodeID] == nil

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -98,6 +99,7 @@ type collector struct {
 	desired metric
 	running metric
 	asleep  metric
+	verdict metric
 	alert   metric
 
 	requests requestMetrics
@@ -115,7 +117,9 @@ func newCollector(src Source, version string) *collector {
 		desired: newMetric("service_tasks_desired", "Tasks that should run.", "stack", "service"),
 		running: newMetric("service_tasks_running", "Tasks that run.", "stack", "service"),
 		asleep:  newMetric("service_asleep", "Whether a service that may sleep does so.", "stack", "service"),
-		alert:   newMetric("alert_active", "1 for each alert that fires.", "rule", "level", "subject", "subject_id"),
+		verdict: newMetric("service_verdict", "Always 1, with whether the service is as it should be.",
+			"stack", "service", "health", "state"),
+		alert: newMetric("alert_active", "1 for each alert that fires.", "rule", "level", "subject", "subject_id"),
 
 		requests: newRequestMetrics(),
 	}
@@ -155,18 +159,25 @@ func (c *collector) collectSwarm(ctx context.Context, out chan<- prometheus.Metr
 	}
 
 	services, nodes := c.source.Swarm(ctx)
+	maySleep := map[string]bool{} // by ID
 	for _, s := range services {
+		maySleep[s.ID] = cluster.MaySleep(&s.Spec)
 		stack := s.Spec.Labels[cluster.LabelStack]
 		c.desired.send(out, float64(s.ServiceStatus.DesiredTasks), stack, s.Spec.Name)
 		c.running.send(out, float64(s.ServiceStatus.RunningTasks), stack, s.Spec.Name)
 	}
 
-	for _, s := range c.source.Sleepers() {
+	for _, v := range c.source.Verdicts(ctx) {
+		c.verdict.send(out, 1, v.Stack, v.Name, string(v.Health), v.State)
+		if !maySleep[v.ID] {
+			continue
+		}
+
 		asleep := 0.0
-		if s.IsAsleep() {
+		if v.State == intent.Asleep.Effects().Word {
 			asleep = 1
 		}
-		c.asleep.send(out, asleep, s.Spec.Labels[cluster.LabelStack], s.Spec.Name)
+		c.asleep.send(out, asleep, v.Stack, v.Name)
 	}
 
 	for _, n := range nodes {

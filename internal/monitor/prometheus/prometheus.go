@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -39,8 +40,8 @@ type Source interface {
 	// Swarm returns all services with their status, and all nodes. It returns nothing unless this node is the leader,
 	// so that sums over the nodes are right.
 	Swarm(ctx context.Context) ([]swarm.Service, []swarm.Node)
-	// Sleepers returns the services that may sleep, likewise only on the leader.
-	Sleepers() []*cluster.Service
+	// Verdicts returns the verdict on each service, likewise only on the leader.
+	Verdicts(ctx context.Context) []shoalapi.Verdict
 	// Alerts returns the open alerts, likewise only on the leader.
 	Alerts(ctx context.Context) []cluster.AlertStatus
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -20,7 +21,7 @@ type oneTask struct{}
 
 func (oneTask) Node() usage.Counters                                  { return usage.EmptyCounters() }
 func (oneTask) Requests(context.Context) *usage.EdgeCounts            { return nil }
-func (oneTask) Sleepers() []*cluster.Service                          { return nil }
+func (oneTask) Verdicts(context.Context) []shoalapi.Verdict           { return nil }
 func (oneTask) Swarm(context.Context) ([]swarm.Service, []swarm.Node) { return nil, nil }
 
 func (oneTask) Tasks(context.Context) []usage.TaskSample {
@@ -91,5 +92,39 @@ func TestServeTLS(t *testing.T) {
 	stop()
 	if err := <-done; err != nil || resp.StatusCode != http.StatusOK {
 		t.Errorf("%s, then %v", resp.Status, err)
+	}
+}
+
+// sleepers has a service that sleeps, and one that cannot wake.
+type sleepers struct{ oneTask }
+
+func (sleepers) Swarm(context.Context) (services []swarm.Service, _ []swarm.Node) {
+	for _, id := range []string{"wiki", "shop"} {
+		s := swarm.Service{ID: id, ServiceStatus: &swarm.ServiceStatus{}}
+		s.Spec.Name, s.Spec.Labels = id, map[string]string{cluster.LabelStack: id, cluster.LabelSleepAfter: "1h"}
+		services = append(services, s)
+	}
+	return services, nil
+}
+
+func (sleepers) Verdicts(context.Context) []shoalapi.Verdict {
+	return []shoalapi.Verdict{
+		{ID: "wiki", Name: "wiki", Health: shoalapi.HealthOK, State: "asleep"},
+		{ID: "shop", Name: "shop", Health: shoalapi.HealthDown, State: shoalapi.StateDown},
+	}
+}
+
+func TestAServiceThatCannotWakeIsNotAsleep(t *testing.T) {
+	w := httptest.NewRecorder()
+	Handler(sleepers{}, "1.0", "").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+
+	for _, want := range []string{
+		`shoal_service_asleep{service="wiki",stack=""} 1`,
+		`shoal_service_asleep{service="shop",stack=""} 0`,
+		`shoal_service_verdict{health="down",service="shop",stack="",state="down"} 1`,
+	} {
+		if !strings.Contains(w.Body.String(), want) {
+			t.Errorf("got\n%s\nwant %s", w.Body, want)
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/usage"
@@ -67,14 +68,14 @@ func checkReceivers(snap *store.Snapshot) (due []cluster.Reminder) {
 		due = append(due, cluster.Reminder{
 			Topic:   "alerts",
 			Text:    "no alert receiver exists, so Shoal cannot notify you of problems",
-			Command: "shoal docs alerts",
+			Command: shoalapi.AlertsGuide,
 		})
 	}
 	if !hasHeartbeat {
 		due = append(due, cluster.Reminder{
 			Topic:   "heartbeat",
 			Text:    "no heartbeat receiver exists, so nobody notices if all servers go off",
-			Command: "shoal docs alerts",
+			Command: shoalapi.AlertsGuide,
 		})
 	}
 	if len(failing) > 0 {

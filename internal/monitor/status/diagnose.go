@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"fmt"
 	"iter"
-	"reflect"
 	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 )
 
 const (
@@ -22,12 +22,11 @@ const (
 
 // Evidence is the part of a store's snapshot that a diagnosis reads.
 type Evidence interface {
-	Records
+	intent.Records
 	SideTasks(serviceID string) iter.Seq[*cluster.Task]
 	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
 	NodePlatforms() []swarm.Platform
 	DescribeMissingAddress(*cluster.Service) string
-	StackOf(*cluster.Service) *cluster.Stack
 	RestorableCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.Checkpoint]
 	Edge() *cluster.Edge
 	Certificate(host string) (*cluster.Certificate, bool)
@@ -37,23 +36,28 @@ type Evidence interface {
 // serves, or whose tasks are merely starting. A caller that judges the service's current spec must skip the findings
 // that are [cluster.Finding.IsOutdated].
 func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Finding {
-	d := &diagnosis{snap: snap, service: s, now: now}
-	d.ports = findExpectedPorts(snap, s)
 	slots := listSlots(snap, s)
+	d := &diagnosis{snap: snap, service: s, now: now}
+	d.ports, d.starts = findExpectedPorts(snap, s), newStartClock(slots, now)
+	in := settleSleep(snap, intent.Of(snap, s, now), slots, now)
 
 	d.checkRolledBackTasks(slots)
 	d.checkUpdate()
-	if wait := describeWait(s); wait != "" {
+	switch wait := describeWait(s); {
+	case in.Reason.IsAboutSleep() && in.Trouble != "":
+		d.add(cluster.FindingWaiting, "it cannot wake: "+in.Trouble)
+	case wait != "":
 		d.add(cluster.FindingWaiting, wait) // each pending task would only repeat it
-	} else {
+	default:
 		for _, slot := range slots {
-			if !s.Sleep.IsDormant() || slot.hasFailedSince(s.Sleep.Since) {
+			hasFailedToWake := in.Reason == intent.Waking && slot.hasJustFailed()
+			if !in.Reason.IsAboutSleep() || hasFailedToWake || (in.Reason == intent.Asleep && slot.isBlocked(snap)) {
 				d.checkSlot(slot)
 			}
 		}
 	}
 	d.checkRecentRevision()
-	d.checkKilledTasks(slots)
+	d.checkKilledTasks(slots, in)
 	d.checkWarnings(slots)
 	d.checkLastRun()
 	d.checkCertificates()
@@ -122,6 +126,7 @@ type diagnosis struct {
 	service  *cluster.Service
 	now      time.Time
 	ports    expectedPorts
+	starts   startClock
 	findings []cluster.Finding
 
 	// causes holds what tasks have reported so far, so that replicas with one cause yield one finding.
@@ -183,23 +188,17 @@ func (d *diagnosis) describeWayBack(stack string, revision int) string {
 	return advice
 }
 
-// checkKilledTasks adds that a task had to be killed when it was last replaced, unless the service has changed in the
-// way that the finding advises.
-func (d *diagnosis) checkKilledTasks(slots []Slot) {
-	spec := cmp.Or(d.service.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
-	for _, slot := range slots {
-		i := slices.IndexFunc(slot, (*cluster.Task).Ended)
-		if i < 0 || slot[i].Finding == nil || slot[i].Finding.Kind != cluster.FindingKilled {
-			continue
-		}
+// checkKilledTasks adds that a task had to be killed as it fell asleep, or when it was replaced a short time ago.
+func (d *diagnosis) checkKilledTasks(slots []Slot, in intent.Intent) {
+	t := FindKill(d.service, slots)
+	if t == nil {
+		return
+	}
 
-		t, old := slot[i], cmp.Or(slot[i].Spec.ContainerSpec, &swarm.ContainerSpec{})
-		stopsAlike := reflect.DeepEqual(old.Init, spec.Init) && old.StopSignal == spec.StopSignal &&
-			reflect.DeepEqual(old.StopGracePeriod, spec.StopGracePeriod)
-		if stopsAlike && d.now.Sub(t.EndedAt) <= RollbackMemory {
-			d.add(cluster.FindingKilled, t.Finding.Message)
-			return
-		}
+	// Docker does not mention a kill after an update, and so neither does the compatibility mode swarm.
+	isRecent := cluster.BehaviorOf(d.service.Spec.Labels).IsComposeMode && d.now.Sub(t.EndedAt) <= RollbackMemory
+	if isRecent || in.Reason.IsAboutSleep() {
+		d.add(cluster.FindingKilled, t.Finding.Message)
 	}
 }
 

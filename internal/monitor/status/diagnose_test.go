@@ -71,8 +71,8 @@ func (s site) expect(want ...string) {
 
 func (s site) expectDown(want bool) {
 	s.Helper()
-	if got := status.IsDown(s.Store.Snapshot(), s.web(), s.Now); got != want {
-		s.Errorf("IsDown is %t, want %t", got, want)
+	if got := s.assess(status.Signals{}).LacksServer(); got != want {
+		s.Errorf("LacksServer is %t, want %t", got, want)
 	}
 }
 
@@ -270,6 +270,7 @@ func TestCrashesSoonAfterADeployNameItsRevision(t *testing.T) {
 
 func TestAKilledTaskIsReportedUntilTheServiceHasInit(t *testing.T) {
 	s := newSite(t)
+	s.change(deploySafely)
 	s.addTask(1, swarm.TaskStateShutdown, hasFinding(cluster.FindingKilled, "a task ignored SIGTERM"))
 	s.addTask(1, swarm.TaskStateRunning)
 	s.expect("killed: a task ignored SIGTERM")

@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 )
 
 // Records is the part of a store's snapshot that the judge reads. The client, which also judges, links no store.
@@ -29,8 +30,9 @@ func FromRecords(snap Records, s *cluster.Service) Service {
 		out.UpdateStatus = cmp.Or(finalUpdateStatus(snap, s), s.UpdateStatus)
 	}
 
+	isAsleep := intent.OfSleep(s) == intent.Asleep
 	for t := range snap.TasksByService(s.ID) {
-		if !t.IsCanary() && t.MatchesService(s) && !(s.IsAsleep() && t.DesiredState == swarm.TaskStateReady) {
+		if !t.IsCanary() && t.MatchesService(s) && !(isAsleep && t.DesiredState == swarm.TaskStateReady) {
 			out.Tasks = append(out.Tasks, t)
 		}
 	}
@@ -49,7 +51,7 @@ func CountTasks(snap Records, s *cluster.Service) *swarm.ServiceStatus {
 	st := &swarm.ServiceStatus{}
 	m := s.Spec.Mode
 	switch {
-	case s.IsAsleep():
+	case intent.OfSleep(s) == intent.Asleep:
 	case m.Replicated != nil:
 		st.DesiredTasks = s.Replicas()
 	case m.ReplicatedJob != nil && m.ReplicatedJob.MaxConcurrent != nil:

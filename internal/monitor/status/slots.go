@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/intent"
 )
 
 // minRestDelay is the restart delay from which a task that exits with 0 counts as periodic work, not as an outage.
@@ -22,9 +23,11 @@ type Slot []*cluster.Task
 
 // Standing says how well a service serves, with tasks of whichever spec.
 type Standing struct {
+	Intent intent.Intent
 	// Slots has those of canaries too, which count for nothing else. Of a job, it has those of the current run.
 	Slots []Slot
-	// Running and Wanted count slots. One that has completed, or rests between two runs, is not wanted.
+	// Running and Wanted count slots. One that has completed, rests between two runs, or is asleep and can wake, is not
+	// wanted.
 	Running, Wanted int
 
 	// IsStuck means that a slot has no running task, and is not merely starting. [Diagnose] says why. StuckSince is when
@@ -35,14 +38,27 @@ type Standing struct {
 	IsUnreachable bool
 	// HasIdlePort means that a running task does not listen on a published port.
 	HasIdlePort bool
+	// IsTooEarly means that a task is not ready or does not listen, and that its start is not late yet.
+	IsTooEarly bool
+	// StartTime is how long a start may take, to judge by the last one. It is 0 if no record tells that.
+	StartTime time.Duration
 
 	// Restarts is of the slot that has failed most often of late, if that has used up the patience.
 	Restarts Failures
+
+	blocked int // how many sleeping slots could not start
 }
 
 // JudgeStanding returns the standing of a service.
 func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience) Standing {
-	st := Standing{Slots: listSlots(snap, s)}
+	return judgeStanding(snap, s, intent.Of(snap, s, now), now, p)
+}
+
+func judgeStanding(snap Evidence, s *cluster.Service, in intent.Intent, now time.Time, p Patience) Standing {
+	slots := listSlots(snap, s)
+	in, starts := settleSleep(snap, in, slots, now), newStartClock(slots, now)
+	st := Standing{Intent: in, Slots: slots, StartTime: starts.usual}
+
 	replicas := 0
 	for _, slot := range st.Slots {
 		if slot[0].IsCanary() {
@@ -54,41 +70,60 @@ func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience)
 			st.Restarts = f
 		}
 
+		running := slot.FindRunning(snap)
+		st.IsTooEarly = st.IsTooEarly || starts.hasEarlyFinding(slot[0]) || (running != nil && starts.hasYetToListen(running))
+
+		isStuck := false
 		switch {
-		case slot.FindRunning(snap) != nil:
+		case running != nil:
 			st.Running++
 		case slot.isExcused(snap, s, now):
 			continue
-		case s.Sleep.IsDormant() && !slot.hasFailedSince(s.Sleep.Since): // it waits for its turn to start
-		case !st.IsStuck && slot.isStuck(snap, now.Add(-p.Start)):
+		case !in.Reason.IsAboutSleep():
+			isStuck = slot.isStuck(snap, starts, p.Start)
+		case in.Reason != intent.FallingAsleep && slot.isBlocked(snap):
+			isStuck = true
+			st.blocked++
+		default: // it waits for its turn to start
+			isStuck = in.Reason == intent.Waking && slot.hasJustFailed()
+		}
+
+		st.Wanted++
+		if isStuck && !st.IsStuck {
 			st.IsStuck, st.StuckSince = true, findLackTime(snap, slot.FindCause())
 		}
-		st.Wanted++
 	}
 
 	if s.Spec.Mode.Replicated != nil {
 		uncreated := max(0, int(s.Replicas())-replicas)
 		st.Wanted = min(st.Wanted+uncreated, int(s.Replicas()))
 	}
+
+	isResting := in.Reason == intent.Asleep || in.Reason == intent.FallingAsleep
 	switch {
-	case s.IsAsleep():
-		st.Wanted = 0
-	case s.Sleep != nil && s.Sleep.Shortage != "":
-		st.IsStuck, st.StuckSince = true, s.Sleep.WantedAt
+	case in.Reason.IsAboutSleep() && in.Trouble != "":
+		st.IsStuck = true
+	case isResting && !st.IsStuck:
+		st.Wanted = st.Running
 	case describeWait(s) != "":
-		st.IsStuck, st.StuckSince = now.Sub(s.UpdatedAt) > p.Start, s.UpdatedAt
+		st.IsStuck, st.StuckSince = hasWaitedTooLong(s, in, now, p), s.UpdatedAt
 	}
 
 	st.IsUnreachable = st.Running > 0 && isUnreachable(snap, s, st.Slots)
-	st.HasIdlePort = hasIdlePort(snap, s, st.Slots)
+	st.HasIdlePort = hasIdlePort(snap, s, st.Slots, starts)
 	return st
+}
+
+// DescribeShortage returns the problem of a service that lacks tasks that serve.
+func (st Standing) DescribeShortage() string {
+	if st.IsUnreachable {
+		return "is unreachable"
+	}
+	return fmt.Sprintf("has %d of %d tasks", st.Running, st.Wanted)
 }
 
 // describeWait returns what keeps a service from starting any task, or "".
 func describeWait(s *cluster.Service) string {
-	if s.Sleep != nil && s.Sleep.Shortage != "" {
-		return "it cannot wake yet, because " + s.Sleep.Shortage
-	}
 	if unmet := s.UnmetDependencies(); len(unmet) > 0 {
 		return "it waits for " + unmet[0].String()
 	}
@@ -96,6 +131,17 @@ func describeWait(s *cluster.Service) string {
 		return s.UpdateStatus.Message
 	}
 	return ""
+}
+
+// hasWaitedTooLong reports whether a service is stuck in what [describeWait] names.
+func hasWaitedTooLong(s *cluster.Service, in intent.Intent, now time.Time, p Patience) bool {
+	switch {
+	case s.Held != nil && s.Held.Failed:
+		return true
+	case s.Held != nil && s.Held.Task != "" && in.Reason == intent.WaitingForHooks: // a migration may take long
+		return in.Trouble != ""
+	}
+	return now.Sub(s.UpdatedAt) > p.Start
 }
 
 func listSlots(snap Records, s *cluster.Service) (slots []Slot) {
@@ -158,10 +204,6 @@ func (s Slot) find(match func(*cluster.Task) bool) *cluster.Task {
 	return nil
 }
 
-func (s Slot) hasFailedSince(since time.Time) bool {
-	return s.find(func(t *cluster.Task) bool { return HasFailed(t) && t.EndedAt.After(since) }) != nil
-}
-
 // isExcused reports whether a slot has no running task on purpose.
 func (s Slot) isExcused(snap Records, service *cluster.Service, now time.Time) bool {
 	switch newest := s[0]; {
@@ -191,11 +233,13 @@ func isPeriodic(spec *swarm.TaskSpec) bool {
 	return policy != nil && policy.Delay != nil && *policy.Delay >= minRestDelay
 }
 
-// isStuck reports whether a slot lacks its task for another reason than a replacement since the given time.
-func (s Slot) isStuck(snap Records, since time.Time) bool {
+// isStuck reports whether a slot lacks its task for another reason than a start that is on time. patience is the least
+// time that a start gets.
+func (s Slot) isStuck(snap Records, starts startClock, patience time.Duration) bool {
 	t := s.FindCause()
-	hasProblem := t.Status.Err != "" || t.Finding != nil
-	return t.Ended() || t.Attempt > 0 || hasProblem || isOnDownNode(snap, t) || !DueAt(t).After(since)
+	hasProblem := t.Status.Err != "" || (t.Finding != nil && !starts.hasEarlyFinding(t))
+	isLate := starts.now.Sub(DueAt(t)) >= max(patience, starts.usual)
+	return t.Ended() || t.Attempt > 0 || hasProblem || isOnDownNode(snap, t) || isLate
 }
 
 func findLackTime(snap Records, t *cluster.Task) time.Time {

@@ -2,7 +2,6 @@ package status
 
 import (
 	"slices"
-	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -57,16 +56,6 @@ func (d *diagnosis) findMissedPort(t *cluster.Task) *cluster.Finding {
 	return t.CheckFormerPorts()
 }
 
-// IsDown reports whether a service should serve and does not: no task runs, or its routes reach none of those that do.
-func IsDown(snap Evidence, s *cluster.Service, now time.Time) bool {
-	standing := JudgeStanding(snap, s, now, ForPeople)
-	isWaking := s.Sleep.IsDormant() && !standing.IsStuck
-	if s.JobStatus != nil || standing.Wanted == 0 || isWaking {
-		return false
-	}
-	return standing.Running == 0 || standing.IsUnreachable
-}
-
 // isUnreachable reports whether each running task in the slots is known to refuse a routed port.
 func isUnreachable(snap Evidence, s *cluster.Service, slots []Slot) bool {
 	routed := findExpectedPorts(snap, s).routed
@@ -75,13 +64,15 @@ func isUnreachable(snap Evidence, s *cluster.Service, slots []Slot) bool {
 }
 
 // hasIdlePort reports whether a running task in the slots is known to refuse a published port.
-func hasIdlePort(snap Evidence, s *cluster.Service, slots []Slot) bool {
+func hasIdlePort(snap Evidence, s *cluster.Service, slots []Slot, starts startClock) bool {
 	if len(cluster.PortsOf(&s.Spec)) == 0 {
 		return false
 	}
 
 	published := findExpectedPorts(snap, s).published
-	refuses := func(t *cluster.Task) bool { return IsRunning(snap, t) && t.CheckPorts(nil, published) != nil }
+	refuses := func(t *cluster.Task) bool {
+		return IsRunning(snap, t) && t.CheckPorts(nil, published) != nil && !starts.hasYetToListen(t)
+	}
 	return slices.ContainsFunc(slots, func(slot Slot) bool { return slot.find(refuses) != nil })
 }
 

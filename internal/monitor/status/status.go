@@ -1,12 +1,13 @@
-// Package status judges whether a service is up, on its way, or has failed. The leader, the client, the console and the
-// alert rules all ask it, and differ only in their [Patience].
+// Package status answers two questions about a service. Its callers differ only in their [Patience].
 //
-// A caller makes a [Service] from records ([FromRecords]) or from the API's answers ([FromAPI]), and passes it to
-// [Judge] or, with the others of its stack, to [JudgeAll]. Nothing is remembered between calls: how long a task has run
+// Is the service as it should be? [Assess] answers that from its intent, its tasks of whichever spec, its volumes and
+// the edge's counts of requests. The commands, the console, the alerts and Prometheus all show that one verdict.
+//
+// Has its current spec come up, or failed? A deploy waits for that. It makes a [Service] from records ([FromRecords])
+// or from the API's answers ([FromAPI]), and passes it to [Judge] or, with the others of its stack, to [JudgeAll].
+//
+// For both, [Diagnose] says why a service does not serve. Nothing is remembered between calls: how long a task has run
 // and how often a slot has failed are read from the tasks' times.
-//
-// That verdict is on the service's current spec. [JudgeStanding] says how well it serves meanwhile, with any spec.
-// [Diagnose] says why it does not, in the words that every command, the console and the alerts show.
 package status
 
 import (
@@ -51,7 +52,7 @@ type Patience struct {
 	Start time.Duration
 }
 
-// Verdict is the judgement of one service.
+// Verdict is the judgement of a service's current spec.
 type Verdict struct {
 	State State
 	// Reason says why the service is not up, without its name.

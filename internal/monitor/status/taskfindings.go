@@ -25,7 +25,7 @@ func hasOwnCause(t *cluster.Task) bool {
 // checkSlot adds why a slot has no task that serves, or why its next task does not take over.
 func (d *diagnosis) checkSlot(slot Slot) {
 	newest, running := slot[0], slot.FindRunning(d.snap)
-	if running != nil {
+	if running != nil && !d.starts.hasYetToListen(running) {
 		d.checkSockets(running)
 	}
 
@@ -43,9 +43,9 @@ func (d *diagnosis) checkSlot(slot Slot) {
 		}
 	case newest.IsCanary() && !d.service.OnTrial(): // its canary phase is over
 	case slot.isExcused(d.snap, d.service, d.now):
-	case hasOwnCause(newest):
+	case hasOwnCause(newest) && !d.starts.hasEarlyFinding(newest):
 		d.addForTask(newest, *newest.Finding)
-	case slot.isStuck(d.snap, d.now.Add(-ForPeople.Start)):
+	case slot.isStuck(d.snap, d.starts, ForPeople.Start):
 		cause := slot.FindCause()
 		isMerelyStopped := cause.Status.State == swarm.TaskStateShutdown && running != nil
 		if !isMerelyStopped {

@@ -53,7 +53,7 @@ func (o observer) Signals() alertrules.Signals {
 	s.RefusedLogins = m.logins.Refused()
 	s.ClockJump = m.store.LastClockJump()
 	s.Reports = m.UsageReports()
-	s.Requests.Recent = m.usage.requests.sum(usage.RecentWindow)
+	s.Requests.Recent = m.RecentRequests()
 	s.Requests.ForErrors = m.usage.requests.sum(usage.ErrorWindow)
 	if s.Reports != nil {
 		s.Voters = m.reachableVoters()

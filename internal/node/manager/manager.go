@@ -203,6 +203,7 @@ func Open(cfg Config) (*Manager, error) {
 		NodeID:           cfg.NodeID,
 		Store:            m.store,
 		UsageReports:     m.UsageReports,
+		RecentRequests:   m.RecentRequests,
 		UnrecordedAlert:  m.outage.Load,
 		ReadBarrier:      m.readBarrier,
 		CheckDemote:      m.checkDemotion,

@@ -161,6 +161,9 @@ func (b *requestBoard) countedEdges() map[string]bool {
 	return b.counted
 }
 
+// RecentRequests returns what the edges have counted in the [usage.RecentWindow].
+func (m *Manager) RecentRequests() usage.RequestSums { return m.usage.requests.sum(usage.RecentWindow) }
+
 // edgeNodes returns the nodes that should serve the edge.
 func edgeNodes(snap *store.Snapshot) (nodes []*cluster.Node) {
 	edge := snap.Edge()

@@ -290,7 +290,7 @@ func (u *stackUser) followAdvice(s step) error {
 	if last := u.findLastClient(); last != nil && last.err != nil {
 		output = last.printed()
 	} else {
-		output, _ = u.run("status", stackName) // it advises most when it fails
+		output, _ = u.run("status", "--advice", stackName) // it advises most when it fails
 	}
 
 	hasBlanks := regexp.MustCompile(`\b[A-Z]{3,}\b`)

@@ -70,7 +70,11 @@ func (c *Cli) Wrap(root *cobra.Command) {
 			case "service ps", "stack ps":
 				c.nameSideTasks(cmd)
 				c.annotateList(cmd)
-			case "service ls", "stack ls", "stack services":
+			case "service ls", "stack services":
+				c.addVerdicts(cmd, markServices)
+				c.annotateList(cmd)
+			case "stack ls":
+				c.addVerdicts(cmd, markStacks)
 				c.annotateList(cmd)
 			case "service logs":
 				c.nameSideLogs(cmd)

@@ -136,8 +136,9 @@ func (r *rollout) explainTasks(
 	}
 
 	fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, s.ServiceStatus.RunningTasks, s.Wanted())
-	r.printFindings(ctx, w, api, view.Findings)
-	if slices.ContainsFunc(view.Findings, status.IsCause) {
+	findings := slices.Concat(view.Findings, view.EarlyFindings) // the wait is over, even if the start is not late
+	r.printFindings(ctx, w, api, findings)
+	if slices.ContainsFunc(findings, status.IsCause) {
 		return
 	}
 

@@ -21,6 +21,13 @@ func rewriteHookNames(stack *shoalapi.Stack, hide func(string) string) {
 		for j, f := range s.Findings {
 			s.Findings[j].Message = hide(f.Message)
 		}
+		if v := s.Verdict; v != nil {
+			v.Cause, v.Intent.Trouble = hide(v.Cause), hide(v.Intent.Trouble)
+		}
+	}
+
+	for i, a := range stack.Alerts {
+		stack.Alerts[i].Why = hide(a.Why)
 	}
 }
 

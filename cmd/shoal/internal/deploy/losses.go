@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -120,12 +119,10 @@ func (d *Deployment) checkParent(ctx context.Context, opts Options) error {
 // ProtectionGuide ends a refusal that a stack's protection causes.
 const ProtectionGuide = "Guide: shoal docs protect"
 
-// OfferProtection prints that the stack is protected, or how to protect it.
-func (s *Survey) OfferProtection(w io.Writer) {
-	switch {
-	case s.IsProtected:
-		fmt.Fprintf(w, "\nStack %s is protected.\n", s.name)
-	case s.SupportsSafeDeploys:
-		fmt.Fprintf(w, "\nTo refuse changes that would lose data, routes or variables:\n  shoal stack protect %s\n", s.name)
+// OfferProtection returns how to protect the stack, or "" if it is protected or cannot be.
+func (s *Survey) OfferProtection() string {
+	if s.IsProtected || !s.SupportsSafeDeploys {
+		return ""
 	}
+	return "\nTo refuse changes that would lose data, routes or variables:\n  shoal stack protect " + s.name + "\n"
 }

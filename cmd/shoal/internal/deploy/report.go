@@ -20,6 +20,8 @@ type Report struct {
 	// Revision is the stack's latest or, after a deploy, the one that it submitted. It is nil if there is none.
 	Revision *cluster.Outcome
 	Services []ServiceReport
+	// Alerts lists those of the stack that fire and are not silenced.
+	Alerts []cluster.AlertStatus `json:",omitempty"`
 	// Sleep is set if services of the stack may sleep.
 	Sleep *shoalapi.StackSleep `json:",omitempty"`
 	// ChangesByHand lists those that the deploy has kept or undone or, for `status`, that the next deploy would undo.
@@ -31,7 +33,7 @@ type Report struct {
 // ServiceReport is the state of one service in a [Report].
 type ServiceReport struct {
 	Name string
-	// State is the word that `status` shows, and Reason says why it is not "up".
+	// State says how far its current spec has come, and Reason why it is not "up".
 	State  string
 	Reason string `json:",omitempty"`
 	// IsDown means that the service should serve, and does not.
@@ -40,7 +42,9 @@ type ServiceReport struct {
 	// Revision is the number of the revision whose spec the service has, or 0 if it was changed by hand.
 	Revision  int
 	Addresses []string
-	Findings  []cluster.Finding
+	// Verdict says whether the service is as it should be. It is nil if the manager is too old, or has no leader.
+	Verdict  *shoalapi.Verdict `json:",omitempty"`
+	Findings []cluster.Finding
 	// RequiresSignIn means that visitors of its routes must sign in to the team's console.
 	RequiresSignIn bool `json:",omitempty"`
 }
@@ -55,7 +59,7 @@ func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
 		report.Maintenance = s.Maintenance
 	}
 
-	report.Sleep = s.Sleep
+	report.Sleep, report.Alerts = s.Sleep, s.Alerts
 
 	book := readAddressBook(ctx, cli)
 	book.isForPrograms = true
@@ -63,7 +67,7 @@ func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
 		api := s.services[service.Name]
 		row := ServiceReport{
 			Name:      service.Name,
-			State:     s.describeState(service),
+			State:     s.describeProgress(service),
 			Reason:    service.Reason,
 			IsDown:    service.IsDown,
 			Revision:  service.Revision,
@@ -71,6 +75,9 @@ func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
 			Findings:  append([]cluster.Finding{}, service.Findings...),
 
 			RequiresSignIn: service.RequiresSignIn,
+		}
+		if !s.IsStale {
+			row.Verdict = service.Verdict
 		}
 		if counts := api.ServiceStatus; counts != nil {
 			row.Running, row.Desired = counts.RunningTasks, counts.DesiredTasks

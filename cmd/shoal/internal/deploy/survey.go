@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -60,17 +59,18 @@ func TakeSurvey(ctx context.Context, cli command.Cli, name string) (_ *Survey, e
 	return s, err
 }
 
-// Print writes the latest revision, and then each service with its addresses and what is wrong with it.
+// Print writes what is wrong, the latest revision, and then each service with its addresses and its findings.
 func (s *Survey) Print(ctx context.Context, cli command.Cli) {
-	fmt.Fprintf(cli.Out(), "%s\n\n%s", s.describeRevision(), s.describeMaintenance())
+	fmt.Fprintf(cli.Out(), "%s%s\n\n%s", s.describeProblems(), s.describeRevision(), s.describeMaintenance())
 
-	width := len("SERVICE")
+	width, stateWidth := len("SERVICE"), len("starting")
 	for _, service := range s.Services {
 		width = max(width, len(strings.TrimPrefix(service.Name, s.name+"_")))
+		stateWidth = max(stateWidth, len(s.describeState(service)))
 	}
 
-	const row = "%-*s   %-8s   %-5s"
-	fmt.Fprintf(cli.Out(), row+"   ADDRESS\n", width, "SERVICE", "STATE", "TASKS")
+	const row = "%-*s   %-*s   %-5s"
+	fmt.Fprintf(cli.Out(), row+"   ADDRESS\n", width, "SERVICE", stateWidth, "STATE", "TASKS")
 	book := readAddressBook(ctx, cli)
 	for _, service := range s.Services {
 		api, count := s.services[service.Name], "-"
@@ -78,11 +78,14 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 		case c == nil:
 		case s.IsStale:
 			count = fmt.Sprintf("?/%d", c.DesiredTasks)
+		case service.IsDown && c.DesiredTasks == 0 && service.Verdict != nil: // Docker's count for a sleeping service
+			count = fmt.Sprintf("%d/%d", c.RunningTasks, service.Verdict.Wanted)
 		default:
 			count = fmt.Sprintf("%d/%d", c.RunningTasks, c.DesiredTasks)
 		}
 
-		line := fmt.Sprintf(row, width, strings.TrimPrefix(service.Name, s.name+"_"), s.describeState(service), count)
+		name := strings.TrimPrefix(service.Name, s.name+"_")
+		line := fmt.Sprintf(row, width, name, stateWidth, s.describeState(service), count)
 		fmt.Fprintln(cli.Out(), strings.TrimSpace(listBeside(line, book.find(ctx, &api, s.tasks[api.ID]))))
 		for _, note := range s.listNotes(service) {
 			fmt.Fprintln(cli.Out(), progress.Wrap("  "+note, "    "))
@@ -106,19 +109,20 @@ To get them, which may restart services:
   shoal deploy --accept-corrections=%[1]s
 `
 
-// OfferSafeDeploys prints how a stack in the mode compose gets the behavior changes of 0.5, if it lacks them.
-func (s *Survey) OfferSafeDeploys(w io.Writer) {
+// OfferSafeDeploys returns how a stack in the mode compose gets the behavior changes of 0.5, or "" if it has them.
+func (s *Survey) OfferSafeDeploys() string {
 	isCompose := false
 	for _, service := range s.services {
 		if cluster.BehaviorOf(service.Spec.Labels).Version == cluster.BehaviorVersion {
-			return
+			return ""
 		}
 		isCompose = isCompose || cluster.BehaviorOf(service.Spec.Labels).IsComposeMode
 	}
 
-	if isCompose && s.SupportsSafeDeploys {
-		fmt.Fprintf(w, behaviorOffer, cluster.BehaviorVersion)
+	if !isCompose || !s.SupportsSafeDeploys {
+		return ""
 	}
+	return fmt.Sprintf(behaviorOffer, cluster.BehaviorVersion)
 }
 
 func (s *Survey) describeRevision() string {
@@ -160,15 +164,28 @@ func (s *Survey) describeRevision() string {
 	return strings.Join(append(lines, describeUndo(s.name, latest.Outcome)...), "\n")
 }
 
-// describeState returns the verdict on a service, or a better word for one that rightly runs nothing.
+// describeState returns the word of the verdict on a service.
 func (s *Survey) describeState(service shoalapi.StackService) string {
+	if service.Verdict == nil || s.IsStale {
+		return s.describeProgress(service)
+	}
+	return service.Verdict.State
+}
+
+// describeProgress returns how far a service's current spec has come, or a better word for a service that is down or
+// rightly runs nothing. Scripts read these words, and a manager of version 0.6 gives no others.
+func (s *Survey) describeProgress(service shoalapi.StackService) string {
 	switch api := s.services[service.Name]; {
 	case s.IsStale:
 		return "unknown"
 	case api.ServiceStatus == nil:
 		return "waiting"
-	case service.IsDown && len(service.Findings) > 0 && service.State != string(status.Failed):
-		return "down"
+	case service.State == string(status.Failed):
+		return service.State
+	case isDown(service):
+		return service.Verdict.State
+	case service.IsDown && len(service.Findings) > 0:
+		return shoalapi.StateDown
 	case s.sleepOf(service) != shoalapi.Awake && !service.IsDown && api.ServiceStatus.RunningTasks == 0:
 		if s.Sleep.State == shoalapi.Waking {
 			return string(shoalapi.Waking)
@@ -186,7 +203,7 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 
 // IsStopped reports whether a user has stopped the stack: it has a service without replicas, and no task runs.
 func (s *Survey) IsStopped() bool {
-	isStopped := func(service shoalapi.StackService) bool { return s.describeState(service) == "stopped" }
+	isStopped := func(service shoalapi.StackService) bool { return s.describeProgress(service) == "stopped" }
 	runs := func(service shoalapi.StackService) bool {
 		counts := s.services[service.Name].ServiceStatus
 		return counts != nil && counts.RunningTasks > 0
@@ -215,7 +232,7 @@ func (s *Survey) AskWhyAwake(ctx context.Context, cli command.Cli) {
 // IsDone reports whether the tasks of the named service have ended for good, and well.
 func (s *Survey) IsDone(name string) bool {
 	return slices.ContainsFunc(s.Services, func(service shoalapi.StackService) bool {
-		return service.Name == name && s.describeState(service) == "done"
+		return service.Name == name && s.describeProgress(service) == "done"
 	})
 }
 
@@ -259,7 +276,8 @@ func (s *Survey) Meets(service shoalapi.StackService, dependency cluster.Depende
 
 func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	isExplained := slices.ContainsFunc(service.Findings, status.IsCause) && !service.Steps.Held
-	switch {
+	switch v := service.Verdict; {
+	case v != nil && v.Health == shoalapi.HealthOK && service.State == string(status.Starting) && v.Running > 0:
 	case service.State == string(status.Up) && service.Reason != "":
 		notes = append(notes, service.Reason)
 	case service.State != string(status.Up) && service.ID != "" && !isExplained:
@@ -269,7 +287,7 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	for _, f := range service.Findings {
 		repeatsHold := service.Steps.Held && f.Kind == cluster.FindingWaiting
 		repeatsReason := len(notes) > 0 && strings.HasSuffix(notes[0], f.Message)
-		if !repeatsHold && !repeatsReason && f.Kind != cluster.FindingKilled { // that one is about the past
+		if !repeatsHold && !repeatsReason && f.Kind != cluster.FindingKilled { // that one is past, or among the problems
 			notes = append(notes, f.String())
 		}
 	}
@@ -284,7 +302,7 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	case service.ID == "" || service.Revision == latest || !s.TakesSubmissions:
 	case service.Revision > 0:
 		notes = append(notes, fmt.Sprintf("runs revision %d", service.Revision))
-	case s.describeState(service) != "stopped" && !service.Steps.Held:
+	case s.describeProgress(service) != "stopped" && !service.Steps.Held:
 		notes = append(notes, "changed since it was deployed: see 'shoal stack diff "+s.name+"'")
 	}
 	return notes
@@ -324,7 +342,7 @@ func (s *Survey) Verdict() error {
 	var down []string
 	for _, service := range s.Services {
 		hasFailure = hasFailure || service.State == string(status.Failed)
-		if service.IsDown {
+		if service.IsDown || isDown(service) {
 			down = append(down, service.Name)
 		}
 	}
@@ -349,7 +367,7 @@ func (s *Survey) Verdict() error {
 		return fmt.Errorf("stack %s has data that is older than its code:\n"+
 			"deploy it again, which runs the migrations", s.name)
 	case len(down) > 0:
-		return wrappedError{fmt.Errorf("stack %s does not serve: %s down", s.name, subjectWithVerb(down, "is", "are"))}
+		return wrappedError{s.describeOutage()}
 	}
 	return nil
 }

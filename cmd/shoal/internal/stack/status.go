@@ -21,16 +21,17 @@ import (
 
 func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 	var report deploy.Report
+	var showsAdvice bool
 	cmd := managerCommand(&cobra.Command{
 		Use:   "status [OPTIONS] STACK",
 		Short: "Show the state of this folder's stack",
-		Long: `Show a stack's latest revision, its services with their addresses and what is
-wrong with them, and its volumes with their last backups.
+		Long: `Show what is wrong with a stack, its latest revision, its services with their
+addresses, and its volumes with their last backups.
 
 The exit code is 1 if that revision or a service has failed, while a service
-that should serve does not, while restored data lacks migrations, and while the
-swarm has no leader. A scheduled job's failed run is shown, but does not change
-the exit code.`,
+that should serve does not or fails most of its requests, while restored data
+lacks migrations, and while the swarm has no leader. Alerts and a scheduled
+job's failed run are shown, but do not change the exit code.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
@@ -49,7 +50,7 @@ the exit code.`,
 			if wantsJSON(cmd) {
 				err = reportStatus(ctx, dockerCLI, args[0], survey, &report)
 			} else {
-				err = printStatus(ctx, dockerCLI, args[0], survey)
+				err = printStatus(ctx, dockerCLI, args[0], survey, showsAdvice)
 			}
 
 			if warning := staleWarning.Load(); warning != nil {
@@ -59,6 +60,7 @@ the exit code.`,
 		},
 	})
 
+	cmd.Flags().BoolVar(&showsAdvice, "advice", false, "Also show what you could set up to make the stack safer")
 	checkRoleFirst(cmd, dockerCLI, cluster.RoleViewer)
 	defaultToFolder(cmd, dockerCLI)
 	addJSONFormat(cmd, dockerCLI, &report)
@@ -88,7 +90,7 @@ func reportStatus(
 	return survey.Verdict()
 }
 
-func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *deploy.Survey) error {
+func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *deploy.Survey, showsAdvice bool) error {
 	previews, _ := listPreviews(ctx, dockerCLI, stack) // an older daemon has none
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
 		printPreviews(dockerCLI.Out(), previews)
@@ -109,10 +111,7 @@ func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, surve
 
 	printPreviews(dockerCLI.Out(), previews)
 	if len(previews) == 0 || previews[0].ID != stack {
-		survey.OfferSafeDeploys(dockerCLI.Out())
-		survey.OfferProtection(dockerCLI.Out())
-		printReminders(ctx, dockerCLI)
-		volume.PointToBackups(ctx, dockerCLI)
+		printAdvice(ctx, dockerCLI, stack, survey, showsAdvice)
 		if len(survey.Unmigrated) == 0 { // or the repetition of the migrations would pass for a changed file
 			warnOfFolderDrift(ctx, dockerCLI, stack)
 		}

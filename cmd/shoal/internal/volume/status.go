@@ -157,11 +157,12 @@ func printParts(w io.Writer, parts []shoalapi.BackupPart) {
 	}
 }
 
-// PointToBackups prints a line if something would be lost with all machines. Only admins are told.
-func PointToBackups(ctx context.Context, dockerCLI command.Cli) {
+// PointToBackups returns a paragraph on what the backups lack, or "".
+func PointToBackups(ctx context.Context, dockerCLI command.Cli) string {
 	var s shoalapi.BackupStatus
 	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s)
-	if err == nil && s.Summary != "" {
-		fmt.Fprintf(dockerCLI.Out(), "\n%s\nSee: shoal backup status\n", progress.Wrap("Today, "+s.Summary+".", ""))
+	if err != nil || s.Summary == "" {
+		return ""
 	}
+	return fmt.Sprintf("\n%s\nSee: shoal backup status\n", progress.Wrap("Today, "+s.Summary+".", ""))
 }

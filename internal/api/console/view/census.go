@@ -12,8 +12,11 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/cluster/intent"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -31,13 +34,8 @@ type census struct {
 
 type serviceSummary struct {
 	wire.ServiceRow
-	trouble trouble
-}
-
-// trouble explains why a service lacks a task. It is zero while tasks are merely starting.
-type trouble struct {
-	why   string
-	since time.Time
+	verdict shoalapi.Verdict
+	since   time.Time // when the verdict's problem began, if that is known
 }
 
 func (s *Swarm) counted() *census {
@@ -53,8 +51,10 @@ func (s *Swarm) counted() *census {
 		for n := range store.List[*cluster.Node](s.Records) {
 			s.census.nodes[n.ID] = s.newNodeRow(n)
 		}
+
+		signals := stacks.GatherSignals(s.Records, s.Requests, s.Now)
 		for svc := range store.List[*cluster.Service](s.Records) {
-			s.census.services[svc.ID] = s.summarize(svc)
+			s.census.services[svc.ID] = s.summarize(svc, signals)
 		}
 	})
 	return &s.census
@@ -85,7 +85,7 @@ func (s *Swarm) newNodeRow(n *cluster.Node) *wire.NodeRow {
 func isDown(n *wire.NodeRow) bool { return n == nil || n.State == string(swarm.NodeStateDown) }
 
 // summarize returns a service's row, and adds its tasks to the rows of their nodes.
-func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
+func (s *Swarm) summarize(svc *cluster.Service, signals status.Signals) serviceSummary {
 	counts := status.CountTasks(s.Records, svc)
 	inForce, _ := svc.InForce()
 	sum := serviceSummary{ServiceRow: wire.ServiceRow{
@@ -101,16 +101,18 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		Load:    s.census.loadOf(svc.ID),
 	}}
 
-	standing := status.JudgeStanding(s.Records, svc, s.Now, status.ForPeople)
-	for _, slot := range standing.Slots {
-		if !svc.IsAsleep() {
+	assessed := status.Assess(s.Records, svc, s.Now, signals, status.ForPeople)
+	sum.verdict, sum.since, sum.State = assessed.Verdict, assessed.Since, assessed.Verdict.State
+	if assessed.Verdict.Health == shoalapi.HealthDown { // Docker's count is 0 for a service that cannot wake
+		sum.Desired = max(sum.Desired, assessed.Wanted)
+	}
+
+	for _, slot := range assessed.Slots {
+		if intent.OfSleep(svc) != intent.Asleep {
 			s.countOnNode(slot)
 		}
 	}
-	if standing.IsStuck || standing.IsUnreachable {
-		sum.trouble = trouble{status.DescribeCause(s.Records, svc, s.Now), standing.StuckSince}
-	}
-	if f := standing.Restarts; f.Count > 0 {
+	if f := assessed.Restarts; f.Count > 0 {
 		sum.Restarts = &wire.Restarts{
 			Count:   f.Count,
 			AtLeast: f.AtLeast,
@@ -119,13 +121,10 @@ func (s *Swarm) summarize(svc *cluster.Service) serviceSummary {
 		}
 	}
 
-	if svc.JobStatus != nil {
-		sum.State = s.jobState(svc, &sum)
-	} else {
-		sum.State = serviceState(svc, &sum, standing)
-	}
-	if sum.State == "ok" && (len(s.census.concerns[sum.Name]) > 0 || standing.HasIdlePort) {
-		sum.State = "warning"
+	// The service itself is as it should be, but its page lists a problem, such as a failed backup.
+	isUp := sum.State == intent.Serving.Effects().Word
+	if isUp && (len(s.census.concerns[sum.Name]) > 0 || assessed.HasIdlePort) {
+		sum.State, sum.verdict.State = "warning", "warning"
 	}
 	return sum
 }
@@ -189,60 +188,4 @@ func (s *Swarm) countOnNode(slot status.Slot) {
 	default:
 		node.Starting++
 	}
-}
-
-// serviceState returns the console's word for the standing of a service.
-func serviceState(svc *cluster.Service, sum *serviceSummary, standing status.Standing) string {
-	short := standing.Running < standing.Wanted
-	switch {
-	case svc.IsAsleep() && sum.Restarts == nil:
-		return "asleep"
-	case standing.IsUnreachable:
-		return "down"
-	case short && sum.trouble.why != "" && sum.Running == 0:
-		return "down"
-	case short && sum.trouble.why != "":
-		return "degraded"
-	case sum.Restarts != nil:
-		return "restarting"
-	case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
-		return "update paused"
-	case svc.OnTrial():
-		return "canary"
-	case status.IsUpdating(&svc.Service):
-		return "updating"
-	case short && svc.Sleep.IsDormant():
-		return "waking"
-	case short:
-		return "starting"
-	case sum.Running == 0:
-		return "stopped"
-	}
-	return "ok"
-}
-
-func (s *Swarm) jobState(svc *cluster.Service, sum *serviceSummary) string {
-	done, failed, active, total := cluster.JobProgress(svc, s.Records.TasksByService(svc.ID))
-	schedule, _ := cluster.ScheduleOf(&svc.Spec) // validated with the spec
-	switch {
-	case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused): // it is held
-		return "update paused"
-	case svc.RunWaits():
-		return "updating"
-	case active > 0 && sum.Restarts != nil:
-		return "restarting"
-	case active > 0 && sum.Running == 0 && sum.trouble.why != "":
-		return "stuck"
-	case active > 0:
-		return "running"
-	case failed > 0:
-		return "failed"
-	case schedule != nil && schedule.Suspended:
-		return "suspended"
-	case schedule != nil:
-		return "scheduled"
-	case done < total:
-		return "running"
-	}
-	return "done"
 }

@@ -2,7 +2,6 @@ package view
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -11,9 +10,9 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -37,7 +36,7 @@ func (r Reader) CountInto(out *wire.Status) {
 		}
 
 		out.Services++
-		if s.State == "degraded" || s.State == "down" {
+		if s.verdict.Health == shoalapi.HealthDown || s.State == shoalapi.StateDegraded {
 			out.ServicesShort++
 		}
 	}
@@ -57,6 +56,7 @@ func (r Reader) Overview() *wire.Overview {
 	out := &wire.Overview{
 		Nodes:    r.nodeRows(),
 		Services: r.serviceRows(r.sees),
+		Stacks:   r.judgeStacks(),
 		Can:      r.allowedInAnyStack("deploy", "restore-stack"),
 	}
 	out.Problems, out.MoreProblems = r.listProblems(func(s cluster.AlertSubject) bool { return r.sees(s.Stack) })
@@ -75,6 +75,27 @@ func (r Reader) Overview() *wire.Overview {
 		}
 	}
 	return out
+}
+
+func (r Reader) judgeStacks() map[string]wire.StackState {
+	byStack := map[string][]shoalapi.Verdict{}
+	for _, s := range r.counted().services {
+		if s.Stack != "" && r.sees(s.Stack) {
+			byStack[s.Stack] = append(byStack[s.Stack], s.verdict)
+		}
+	}
+
+	states := map[string]wire.StackState{}
+	for name, verdicts := range byStack {
+		state := wire.StackState{State: status.Summarize(verdicts).State}
+		for _, v := range verdicts {
+			if v.State == state.State {
+				state.Services++
+			}
+		}
+		states[name] = state
+	}
+	return states
 }
 
 func (r Reader) allowedInAnyStack(actions ...string) (allowed []string) {
@@ -110,8 +131,8 @@ type problemKey struct{ subjectID, rule string }
 
 // keyOf gives one key to the rules that all hold for a service whose tasks keep failing.
 func keyOf(a *cluster.AlertInfo) problemKey {
-	if a.Rule == "service-down" || a.Rule == "task-restarts" {
-		return problemKey{a.Subject.ID, "service-short"}
+	if a.Rule == status.RuleDown || a.Rule == status.RuleRestarts {
+		return problemKey{a.Subject.ID, status.RuleShort}
 	}
 	return problemKey{a.Subject.ID, a.Rule}
 }
@@ -130,7 +151,7 @@ func (r Reader) listProblems(includes func(cluster.AlertSubject) bool) (problems
 		began[key] = earliest(began[key], a.Since)
 
 		switch {
-		case a.Firing() && a.Rule == "task-restarts":
+		case a.Firing() && a.Rule == status.RuleRestarts:
 			restarts = append(restarts, a.AlertInfo)
 		case isProblem(&a.AlertInfo):
 			alerts = append(alerts, a.AlertInfo)
@@ -222,39 +243,18 @@ func (s *Swarm) brokenNodes() (broken []cluster.AlertInfo) {
 func (s *Swarm) brokenServices() (broken []cluster.AlertInfo) {
 	for svc := range store.List[*cluster.Service](s.Records) {
 		sum := s.counted().services[svc.ID]
-		a := cluster.AlertInfo{Level: cluster.AlertWarning, Why: sum.trouble.why, Since: sum.trouble.since}
-		a.Subject = cluster.AlertSubject{Kind: cluster.KindService, ID: svc.ID, Name: sum.Name}
-		a.Subject.Stack = sum.Stack
-		if sum.State == "down" {
+		v := sum.verdict
+		if v.Problem == "" || cluster.AlertsOff(svc.Spec.Labels) {
+			continue
+		}
+
+		a := cluster.AlertInfo{Rule: v.Rule, Level: cluster.AlertWarning, Since: sum.since}
+		a.Subject = cluster.AlertSubject{Kind: cluster.KindService, ID: v.ID, Name: v.Name}
+		a.Subject.Stack = v.Stack
+		a.What, a.Why = v.Name+" "+v.Problem, v.Cause
+		if v.Health == shoalapi.HealthDown {
 			a.Level = cluster.AlertCritical
 		}
-
-		switch {
-		case cluster.AlertsOff(svc.Spec.Labels):
-			continue
-		case sum.State == "down" && sum.Running > 0:
-			a.Rule, a.What = "service-short", sum.Name+" is unreachable"
-		case sum.State == "down", sum.State == "degraded":
-			a.Rule = "service-short"
-			a.What = fmt.Sprintf("%s has %d of %s", sum.Name, sum.Running, text.Count(sum.Desired, "task"))
-		case sum.State == "restarting":
-			a.Rule, a.What = "service-short", sum.Name+" keeps restarting"
-			a.Why, a.Since = status.DescribeCause(s.Records, svc, s.Now), sum.Restarts.At
-		case sum.State == "stuck":
-			a.Rule, a.What = "service-short", "the run of "+sum.Name+" makes no progress"
-		case sum.State == "failed":
-			a.Rule = "job-failed"
-			a.What = "the last run of " + sum.Name + " failed"
-		case status.HasHealedRestart(s.Records, svc, s.Now):
-			continue
-		case status.HasUpdateState(&svc.Service, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
-			a.Rule = "update-failed"
-			a.What = "the update of " + sum.Name + " is paused"
-			a.Why = cmp.Or(status.DescribeCause(s.Records, svc, s.Now), svc.UpdateStatus.Message)
-		default:
-			continue
-		}
-
 		broken = append(broken, a)
 	}
 	return broken

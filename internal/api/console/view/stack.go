@@ -51,7 +51,8 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 // addRollout adds what the API says of the stack's revisions, and which of them its services run.
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
-	stack := stacks.InspectStack(ctx, r.Records, r.Reports, out.Name, r.Now, false)
+	measured := stacks.Measured{Reports: r.Reports, Requests: r.Requests}
+	stack := stacks.InspectStack(ctx, r.Records, measured, out.Name, r.Now, false)
 	out.IsProtected, out.Timeline = stack.IsProtected, stack.Timeline
 	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
 	out.Maintenance = stack.Maintenance

@@ -1,6 +1,6 @@
 // Package view derives what the console's pages show from the swarm's records. It is pure.
 //
-// It decides what state a service is in and what needs a person. Each view leaves out what its reader may not see.
+// It decides what needs a person. Each view leaves out what its reader may not see.
 package view
 
 import (
@@ -26,6 +26,8 @@ type Swarm struct {
 	Now     time.Time
 	Leader  string                   // a node's ID, or "" if there is none
 	Reports map[string]*usage.Report // the latest, by node ID
+	// Requests is what the edges have counted in the [usage.RecentWindow].
+	Requests usage.RequestSums
 	// NoLeaderSince is zero while there is a leader.
 	NoLeaderSince time.Time
 

@@ -109,7 +109,7 @@ func (v inventory) service(i int) wire.ServiceRow {
 	stack := v.name(i/5, "shop", "support")
 	role := []string{"api", "db", "web", "worker", "cache"}[i%5]
 	s := wire.ServiceRow{
-		ID: id(i), Name: stack + "_" + role, Stack: stack, Mode: "replicated", State: "ok",
+		ID: id(i), Name: stack + "_" + role, Stack: stack, Mode: "replicated", State: "up",
 		Running: v.others, Desired: v.others, Load: load(0.52+float64(i*7%9)*0.07, 9e8+float64(i*4%7)*4e8),
 		Image: fmt.Sprintf("registry.example.org/%s/%s:3.%d%s", stack, role, 4+i, v.suffix),
 	}
@@ -210,9 +210,16 @@ func (v inventory) status() wire.Status {
 }
 
 func (v inventory) overview() wire.Overview {
+	stacks := map[string]wire.StackState{}
+	for _, s := range list(v.services, v.service) {
+		if _, isListed := stacks[s.Stack]; !isListed || s.State != "up" {
+			stacks[s.Stack] = wire.StackState{State: s.State, Services: 1}
+		}
+	}
+
 	return wire.Overview{
 		Problems: list(v.others*2/3, v.problem), Nodes: byID(v.nodes, v.node), Services: byID(v.services, v.service),
-		Can: allActions,
+		Stacks: stacks, Can: allActions,
 	}
 }
 

@@ -43,9 +43,16 @@ type Overview struct {
 	MoreProblems int       // left out of Problems
 	Nodes        map[string]NodeRow
 	Services     map[string]ServiceRow
-	Followed     []string          `json:",omitempty"` // the stacks that follow Git, which may have no service yet
-	Parents      map[string]string `json:",omitempty"` // by the stack of each preview
-	Can          []string          // "deploy", for a new stack
+	Stacks       map[string]StackState `json:",omitempty"` // of those that have services
+	Followed     []string              `json:",omitempty"` // the stacks that follow Git, which may have no service yet
+	Parents      map[string]string     `json:",omitempty"` // by the stack of each preview
+	Can          []string              // "deploy", for a new stack
+}
+
+// StackState is the verdict on a stack.
+type StackState struct {
+	State    string // that of the service which says most about the stack
+	Services int    // how many are in that state
 }
 
 // Problem is something that needs a person.
@@ -88,8 +95,7 @@ type ServiceRow struct {
 	ID, Name string
 	Stack    string
 	Mode     string // replicated, global, replicated-job or global-job
-	// State is ok, starting, canary, updating, warning, update paused, restarting, degraded, down or stopped. Of a job
-	// it is running, restarting, stuck, done, failed, scheduled or suspended.
+	// State is the word of the service's verdict, or "warning" for one that is up and has another problem.
 	State            string
 	Running, Desired int
 	Image            string    // without the digest

@@ -17,7 +17,7 @@ var topics = []struct {
 		[]string{
 			"swarm", "join-tokens", "disk", "boot", "reboot", "ports", "networks", "tunnels", "doctor", "host-path",
 		}},
-	{"Services and jobs", []string{"services", "schedules", "commands", "containers", "tasks"}},
+	{"Services and jobs", []string{"services", "schedules", "commands", "containers", "tasks", "verdicts"}},
 	{"Secrets and configs", []string{"secrets", "configs"}},
 	{"Images", []string{"images", "files"}},
 	{"Dry runs", []string{"dryruns"}},

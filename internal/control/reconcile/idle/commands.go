@@ -14,6 +14,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/monitor/status"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // This file has what users ask of a stack's sleep. Their changes only begin a phase, which the planner takes further.
@@ -97,7 +99,25 @@ func Describe(snap *store.Snapshot, name string, observed reconcile.Observed, no
 		recentUse, _ := b.findReasonToStayAwake(s)
 		out.Reason = cmp.Or(b.findLastingObstacle(s), b.findPresentObstacle(s), recentUse)
 	}
+
+	if out.State == shoalapi.Asleep || out.State == shoalapi.Waking {
+		out.Trouble = b.findWakeTrouble(s)
+	}
+	if out.State == shoalapi.Asleep && out.Trouble != "" {
+		out.State = shoalapi.UnableToWake
+	}
 	return out
+}
+
+// findWakeTrouble returns why one of the stack's services is down because it cannot wake, or "".
+func (b *planBuilder) findWakeTrouble(s stack) string {
+	signals := status.Signals{LostVolumes: homes.DescribeLosses(b.snap, b.env.Now)}
+	for _, svc := range s.sleepers {
+		if v := status.Assess(b.snap, svc, b.env.Now, signals, status.ForPeople).Verdict; v.Problem == status.CannotWake {
+			return v.Cause
+		}
+	}
+	return ""
 }
 
 // hasYetToStop reports whether a task of the service runs, or is meant to.

@@ -610,6 +610,7 @@ export interface Overview {
   MoreProblems: number;
   Nodes?: Record<string, NodeRow> | null;
   Services?: Record<string, ServiceRow> | null;
+  Stacks?: Record<string, StackState>;
   Followed?: string[];
   Parents?: Record<string, string>;
   Can?: string[] | null;
@@ -959,6 +960,11 @@ export interface StackPreview {
   URLs?: string[] | null;
   HasData: boolean;
   EndsAt: string;
+}
+
+export interface StackState {
+  State: string;
+  Services: number;
 }
 
 export interface Stage {

@@ -18,7 +18,7 @@ import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { VariablesSection } from "../parts/variables";
 import { link, navigate, useParams } from "../router";
-import type { File as TextFile, Overview, ServiceRow, Stack } from "../wire";
+import type { File as TextFile, Overview, ServiceRow, Stack, StackState } from "../wire";
 import { NewStackButton } from "./overview";
 import { AddressesSection } from "./sites";
 import { VolumesSection } from "./volumes";
@@ -27,6 +27,7 @@ interface StackRow {
   name: string;
   parent?: string;
   services: ServiceRow[];
+  verdict?: StackState;
 }
 
 function groupByStack(overview: Overview): StackRow[] {
@@ -36,37 +37,21 @@ function groupByStack(overview: Overview): StackRow[] {
   for (const service of Object.values(overview.Services ?? {})) {
     const row = stacks.get(service.Stack) ?? { name: service.Stack, services: [] };
     row.services.push(service);
+    row.verdict = overview.Stacks?.[row.name];
     if (row.name) stacks.set(row.name, row);
   }
 
   return [...stacks.values()].sort((a, b) => compareText(a.name, b.name));
 }
 
-const worstFirst = [
-  "down",
-  "failed",
-  "degraded",
-  "restarting",
-  "stuck",
-  "update paused",
-  "warning",
-  "canary",
-  "updating",
-  "starting",
-  "waking",
-  "asleep",
-];
+/** Shows the verdict on a stack, and how many of its services are in that state unless it is a plain one. */
+function StackBadge({ verdict }: { verdict?: StackState }) {
+  if (!verdict) return <Badge state="no services" tone={toneOf("warning")} />;
 
-/** Shows the worst state of a stack's services, and how many are in it. */
-function StackState({ services }: { services: ServiceRow[] }) {
-  if (services.length === 0) return <Badge state="no services" tone={toneOf("warning")} />;
-
-  for (const state of worstFirst) {
-    const affected = services.filter((s) => s.State === state).length;
-    if (affected > 0) return <Badge state={`${affected} ${state}`} tone={toneOf(state)} />;
-  }
-
-  return <Badge state={services.every((s) => s.State === "stopped") ? "stopped" : "ok"} />;
+  const isPlain = ["up", "stopped", "done", "scheduled"].includes(verdict.State);
+  return (
+    <Badge state={isPlain ? verdict.State : `${verdict.Services} ${verdict.State}`} tone={toneOf(verdict.State)} />
+  );
 }
 
 const total = (row: StackRow, field: "Running" | "CPU" | "Memory") => sum(row.services, (s) => s[field]);
@@ -82,7 +67,7 @@ const columns: Column<StackRow>[] = [
     ),
     sort: (s) => s.name,
   },
-  { title: "State", cell: (s) => <StackState services={s.services} /> },
+  { title: "State", cell: (s) => <StackBadge verdict={s.verdict} /> },
   { title: "Services", kind: "number", cell: (s) => integer(s.services.length), sort: (s) => s.services.length },
   { title: "Tasks", kind: "number", cell: (s) => integer(total(s, "Running") ?? 0), sort: (s) => total(s, "Running") },
   { title: "Cores", kind: "number", cell: (s) => cores(total(s, "CPU")), sort: (s) => total(s, "CPU") },

@@ -183,19 +183,21 @@ export function Command({ text }: { text: string }) {
 }
 
 const statesByTone = {
-  good: ["ok", "running", "ready", "done", "complete"],
+  good: ["ok", "up", "running", "ready", "done", "complete"],
   warning: [
     "warning",
     "degraded",
     "restarting",
     "update paused",
+    "rolled back",
+    "rebooting",
     "stuck",
     "unknown",
     "pending",
     "disconnected",
     "disk full",
   ],
-  critical: ["critical", "down", "failed", "rejected", "orphaned"],
+  critical: ["critical", "down", "failing", "failed", "rejected", "orphaned"],
   idle: ["stopped", "shutdown", "remove", "removed", "scheduled", "suspended", "drained", "paused", "asleep"],
 };
 
