@@ -130,7 +130,7 @@ var limits = []limit{
 	{"cmd/shoal/internal/stack", client("docs", "internal/cluster/preview")},
 	{"cmd/shoal/internal/manual/book", nil},
 	{"cmd/shoal/...", client()},
-	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi"}},
+	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi", "internal/cluster/intent"}},
 	{"cmd/internal/*", []string{"cmd/internal/setup", "internal/monitor/doctor"}},
 	{"cmd/shoal-init", []string{"internal/engine/containerd/children"}}, // it is in memory with every container
 	{"cmd/shoal-edge", []string{"internal/edge/process", "internal/edge/proxy"}},

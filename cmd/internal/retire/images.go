@@ -2,11 +2,7 @@ package retire
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -14,9 +10,6 @@ import (
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
-
-// maxImageListSize is the read limit for the list of images, in bytes.
-const maxImageListSize = 64 << 20
 
 // FindImages looks whether the node has a copy of an image that is in use and only in the swarm. If so,
 // [Retirement.Steps] includes [MoveImages].
@@ -51,35 +44,13 @@ func (r *Retirement) waitForImages(ctx context.Context) error {
 }
 
 // listHeldImages returns the images in use of which the node is a holder. The swarm of an older daemon has none.
-func (r *Retirement) listHeldImages(ctx context.Context) (all []shoalapi.SwarmImage, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://shoald"+shoalapi.PathImages, nil)
+func (r *Retirement) listHeldImages(ctx context.Context) ([]shoalapi.SwarmImage, error) {
+	all, err := fetchList[shoalapi.SwarmImage](ctx, r.API, shoalapi.PathImages)
 	if err != nil {
-		return nil, err
-	}
-
-	dial := r.API.Dialer()
-	transport := &http.Transport{
-		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-		DisableKeepAlives: true,
-	}
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-
-	switch resp.StatusCode {
-	case http.StatusOK:
-		err = json.NewDecoder(io.LimitReader(resp.Body, maxImageListSize)).Decode(&all)
-	case http.StatusNotFound, http.StatusNotImplemented:
-	default:
-		err = fmt.Errorf("listing the swarm's images: the daemon answered %s", resp.Status)
+		return nil, fmt.Errorf("listing the swarm's images: %w", err)
 	}
 
 	return slices.DeleteFunc(all, func(img shoalapi.SwarmImage) bool {
 		return len(img.Users) == 0 || !slices.Contains(img.Holders, r.Node.ID)
-	}), err
+	}), nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/cluster/intent"
 )
 
 const (
@@ -130,12 +131,24 @@ func (r *Retirement) waitForTasks(ctx context.Context) error {
 			}
 		}
 
-		i := slices.IndexFunc(tasks.Items, func(t swarm.Task) bool { return holdsUp(t, r.Node, slots) })
+		unsettled := slices.DeleteFunc(tasks.Items, func(t swarm.Task) bool { return !holdsUp(t, r.Node, slots) })
+		if len(unsettled) == 0 {
+			return nil
+		}
+
+		verdicts, err := FetchVerdicts(ctx, r.API)
+		if err != nil {
+			return err
+		}
+
+		i := slices.IndexFunc(unsettled, func(t swarm.Task) bool {
+			return t.NodeID == r.Node.ID || !isAsFarAsIntended(t, verdicts[t.ServiceID].Intent)
+		})
 		if i < 0 {
 			return nil
 		}
 
-		reason := r.describeTask(ctx, tasks.Items[i])
+		reason := r.describeTask(ctx, unsettled[i])
 		if r.OnDelay != nil && time.Since(began) > usualMoveTime && reason.Error() != reported {
 			reported = reason.Error()
 			r.OnDelay(reported)
@@ -167,6 +180,17 @@ func holdsUp(t swarm.Task, n swarm.Node, slots map[slot]bool) bool {
 
 	isWanted := t.DesiredState != swarm.TaskStateShutdown && t.DesiredState != swarm.TaskStateRemove
 	return isWanted && slots[slot{t.ServiceID, t.Slot}] && t.Status.State != swarm.TaskStateRunning
+}
+
+// isAsFarAsIntended reports whether a task that does not run is not meant to, as in a stack that sleeps.
+func isAsFarAsIntended(t swarm.Task, in intent.Intent) bool {
+	switch in.Effects().Nodes {
+	case intent.NodesAwaitNothing:
+		return true
+	case intent.NodesAwaitPreparation: // only then is it certain that the new node has the image and the data
+		return t.Status.State == swarm.TaskStateReady
+	}
+	return false
 }
 
 func (r *Retirement) describeTask(ctx context.Context, t swarm.Task) error {

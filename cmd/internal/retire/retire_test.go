@@ -7,6 +7,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/internal/cluster/intent"
 )
 
 // fakeAPI has one node. It refuses as many updates as it has conflicts.
@@ -58,6 +60,28 @@ func TestHoldsUp(t *testing.T) {
 		task := swarm.Task{ServiceID: "web", NodeID: tt.node, Slot: tt.slot, DesiredState: tt.desired}
 		task.Status.State = tt.state
 		if got := holdsUp(task, node, map[slot]bool{{"web", 1}: true}); got != tt.want {
+			t.Errorf("%+v: got %t", tt, got)
+		}
+	}
+}
+
+func TestATaskThatIsNotMeantToRunNeedOnlyBePrepared(t *testing.T) {
+	for _, tt := range []struct {
+		reason intent.Reason
+		state  swarm.TaskState
+		want   bool
+	}{
+		{"", "ready", false},
+		{intent.Replacing, "ready", false},
+		{intent.Waking, "ready", false},
+		{intent.Asleep, "pending", false},
+		{intent.Asleep, "preparing", false},
+		{intent.Asleep, "ready", true},
+		{intent.CheckingWrites, "ready", true},
+		{intent.Restoring, "pending", true},
+	} {
+		task := swarm.Task{Status: swarm.TaskStatus{State: tt.state}}
+		if got := isAsFarAsIntended(task, intent.Intent{Reason: tt.reason}); got != tt.want {
 			t.Errorf("%+v: got %t", tt, got)
 		}
 	}

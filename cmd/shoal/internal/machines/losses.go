@@ -10,7 +10,18 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+
+	"shoal.dev/shoal/cmd/internal/retire"
+	"shoal.dev/shoal/internal/cluster/intent"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/monitor/status"
 )
+
+// taskCount is how a service stands at one moment. Its verdict is zero if the manager is too old to have one.
+type taskCount struct {
+	swarm.ServiceStatus
+	verdict shoalapi.Verdict
+}
 
 // watchForLosses counts the tasks of the services. The function that it returns warns of those that have
 // lost some since, such as tasks that are never restarted.
@@ -29,29 +40,50 @@ func watchForLosses(ctx context.Context, api client.APIClient) (warn func(io.Wri
 	}
 }
 
-func describeLosses(before, after map[string]swarm.ServiceStatus) (losses []string) {
+// describeLosses names the services that are worse off than before.
+func describeLosses(before, after map[string]taskCount) (losses []string) {
 	for _, name := range slices.Sorted(maps.Keys(after)) {
-		if s := after[name]; s.RunningTasks < min(before[name].RunningTasks, s.DesiredTasks) {
-			losses = append(losses, fmt.Sprintf("%s is left with %d of %d tasks; see: shoal service explain %[1]s",
-				name, s.RunningTasks, s.DesiredTasks))
+		if loss := describeLoss(before[name], after[name]); loss != "" {
+			losses = append(losses, fmt.Sprintf("%s %s; see: shoal service explain %[1]s", name, loss))
 		}
 	}
 	return losses
 }
 
-// countTasks returns the status of each service that is no job, by name.
-func countTasks(ctx context.Context, api client.APIClient) (map[string]swarm.ServiceStatus, error) {
+func describeLoss(before, after taskCount) string {
+	isMeantToRun := after.verdict.Intent.Effects().Nodes == intent.NodesAwaitRun
+	switch {
+	case before.verdict.Rule == status.RuleRestarts: // its count is a matter of the moment
+	case !isMeantToRun && after.verdict.Intent.Trouble != "" && before.verdict.Intent.Trouble == "":
+		return "cannot start again: " + after.verdict.Intent.Trouble
+	case isMeantToRun && after.RunningTasks < min(before.RunningTasks, after.DesiredTasks):
+		return fmt.Sprintf("is left with %d of %d tasks", after.RunningTasks, after.DesiredTasks)
+	}
+	return ""
+}
+
+// countTasks returns the count of each service that is no job, by name.
+func countTasks(ctx context.Context, api client.APIClient) (map[string]taskCount, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 
 	list, err := api.ServiceList(ctx, client.ServiceListOptions{Status: true})
-	counts := map[string]swarm.ServiceStatus{}
+	if err != nil {
+		return nil, err
+	}
+
+	verdicts, err := retire.FetchVerdicts(ctx, api)
+	if err != nil {
+		return nil, err
+	}
+
+	counts := map[string]taskCount{}
 	for _, s := range list.Items {
 		if s.JobStatus == nil && s.ServiceStatus != nil {
-			counts[s.Spec.Name] = *s.ServiceStatus
+			counts[s.Spec.Name] = taskCount{*s.ServiceStatus, verdicts[s.ID]}
 		}
 	}
-	return counts, err
+	return counts, nil
 }
 
 // warnOfAbsent names the nodes that a count of managers and workers includes although they take no part.

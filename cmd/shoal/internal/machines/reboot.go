@@ -236,7 +236,7 @@ func (r *rebootRun) checkReturn(ctx context.Context, n swarm.Node, oldBootID str
 
 // awaitTasks waits until the services have kept as many tasks as before for a monitor period. A node that has just
 // returned may not have reported the loss of its tasks yet.
-func (r *rebootRun) awaitTasks(ctx context.Context, before map[string]swarm.ServiceStatus) error {
+func (r *rebootRun) awaitTasks(ctx context.Context, before map[string]taskCount) error {
 	lacked := time.Now()
 	return setup.Poll(ctx, r.timeout+status.DefaultMonitorPeriod, func(ctx context.Context) error {
 		after, err := countTasks(ctx, r.swarm.api)
