@@ -165,7 +165,8 @@ func (m *monitor) startProbe(ctx context.Context) {
 func (m *monitor) probeEarly(ctx context.Context, t *cluster.Task, age time.Duration) {
 	h := &m.health
 	isAwaited := !h.isPassing() && age < cluster.ReadyTimeout(t.Labels)
-	if !isAwaited || h.probe != nil || !cluster.BehaviorOf(t.Labels).ProbesEarly {
+	isWanted := cluster.BehaviorOf(t.Labels).ProbesEarly || maySleep(t) // the request that wakes it waits
+	if !isAwaited || h.probe != nil || !isWanted {
 		return
 	}
 

@@ -264,6 +264,9 @@ func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 	if t.CheckPorts(t.Readiness.Routed, nil) != nil {
 		m.checkAgainIn(outageInterval)
 	}
+	if age < cluster.PortPatience && !t.HasListener() && maySleep(t) {
+		m.checkAgainIn(pollInterval) // after a sleep, its successor waits only for the ports that are known
+	}
 
 	// A server may close its port for a moment when it reloads, so a loss counts only if the next check confirms it.
 	isUnconfirmed := hasLostPort(t, reported.sockets) && !m.missedPort

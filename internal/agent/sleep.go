@@ -41,6 +41,8 @@ type Edge interface {
 // useTracker remembers when each service that may sleep was last at work on this node.
 type useTracker struct {
 	news chan struct{} // triggers an early heartbeat; capacity 1
+	// workers is used only by the goroutine of measureTasks. Its keys are task IDs.
+	workers map[string]outputCounters
 
 	mu       sync.Mutex
 	services map[string]*serviceUse // by ID
@@ -49,6 +51,8 @@ type useTracker struct {
 type serviceUse struct {
 	busyAt time.Time
 	memory int64 // of its largest task, or 0 if none has been measured
+	output workerOutput
+	execs  []string // IDs of the detached ones that may still run
 
 	sessions, waitingSessions int
 	sessionEndedAt            time.Time
@@ -89,16 +93,16 @@ func (u *useTracker) edit(serviceID string, change func(*serviceUse)) bool {
 	return use != nil
 }
 
-// noteRound adds a round of measurements.
-func (u *useTracker) noteRound(tasks []usage.Measurement) {
+// noteRound adds a round of measurements, and the samples from which each was made.
+func (u *useTracker) noteRound(tasks []usage.Measurement, samples []usage.TaskSample) {
 	largest := map[string]int64{}
-	for _, t := range tasks {
+	for i, t := range tasks {
 		u.edit(t.ServiceID, func(use *serviceUse) {
 			// A task's first round has no CPU time yet, and it may have been at work ever since its start.
 			if cpu := t.Row[usage.CPU]; !cpu.Known() || cpu > workingCPUShare {
 				use.busyAt = time.Now()
 			}
-			if memory := t.Row[usage.Memory]; memory.Known() {
+			if memory := usage.Value(samples[i].Counters[usage.OwnMemoryBytes]); memory.Known() {
 				largest[t.ServiceID] = max(largest[t.ServiceID], int64(memory))
 				use.memory = largest[t.ServiceID]
 			}
@@ -179,11 +183,14 @@ func (a *Agent) describeWork(ctx context.Context) map[string]sleep.Work {
 			use.memory = a.measureMemory(ctx, service, container)
 		}
 
+		hasJustEnded := !use.sessionEndedAt.IsZero() && time.Since(use.sessionEndedAt) < sessionLinger
 		work[service] = sleep.Work{
 			IdleFor:    time.Since(use.busyAt),
-			HasSession: use.sessions > 0 || (!use.sessionEndedAt.IsZero() && time.Since(use.sessionEndedAt) < sessionLinger),
+			HasSession: use.sessions > 0 || len(use.execs) > 0 || hasJustEnded,
 			IsAwaited:  use.waitingSessions > 0,
 			Memory:     use.memory,
+			Output:     use.output.what,
+			QuietFor:   use.output.quietFor(),
 		}
 	}
 	return work
@@ -194,8 +201,8 @@ func (a *Agent) measureMemory(ctx context.Context, serviceID, containerID string
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a heartbeat waits
 	defer cancel()
 
-	if counters, err := a.cfg.Engine.Measure(ctx, containerID); err == nil && counters[usage.MemoryBytes] > 0 {
-		bytes = int64(counters[usage.MemoryBytes])
+	if counters, err := a.cfg.Engine.Measure(ctx, containerID); err == nil && counters[usage.OwnMemoryBytes] > 0 {
+		bytes = int64(counters[usage.OwnMemoryBytes])
 	}
 	a.use.edit(serviceID, func(u *serviceUse) { u.memory = bytes })
 	return bytes

@@ -99,8 +99,11 @@ func (a *Agent) measureTasks(ctx context.Context) error {
 		}
 
 		roundCtx, cancel := context.WithTimeout(ctx, usageTimeout)
-		round := a.meter.finishRound(end, a.SampleTasks(roundCtx))
-		a.use.noteRound(round.Tasks)
+		samples := a.SampleTasks(roundCtx)
+		round := a.meter.finishRound(end, samples)
+		a.use.noteRound(round.Tasks, samples)
+		a.watchWorkers(roundCtx, round.Tasks)
+		a.dropEndedExecs(roundCtx)
 		select {
 		case a.meter.forAutoscale <- a.meter.selectAutoscaled(round.Tasks):
 		default:

@@ -54,6 +54,8 @@ type Machine struct {
 	ListSockets func(pid int) ([]netip.AddrPort, error)
 	// HasOutboundConnection reports whether the container of process pid has opened a TCP connection.
 	HasOutboundConnection func(pid int) (bool, error)
+	// CountOutsideData is for the same field of [agent.Config].
+	CountOutsideData func(pid int) (sent, received int64, err error)
 	// Accepts reports whether a TCP connection to a local container succeeds.
 	Accepts func(context.Context, netip.AddrPort) bool
 	// DockerPorts returns the listeners of a Docker daemon on the host.

@@ -277,6 +277,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		Log:        n.log,
 
 		UnsupportedLimits: n.machine.UnsupportedLimits,
+		CountOutsideData:  n.machine.CountOutsideData,
 	})
 	m.agent.Store(a)
 	group.Go(func() error { return a.Run(ctx) })

@@ -360,6 +360,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		SingleNodeCause:   kernel.CheckRewrites(),
 
 		HasOutboundConnection: sockets.HasOutboundConnection,
+		CountOutsideData:      sockets.CountOutsideData,
 		TunnelTo:              kernel.TunnelTo,
 		Maintenance:           newMaintenanceCheck(),
 		Floating:              floating.Kernel{},

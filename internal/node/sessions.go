@@ -6,6 +6,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 
+	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/tunnel"
 )
@@ -13,12 +14,12 @@ import (
 // A user's session in a task keeps the task's stack awake, and wakes it first. Health checks and hooks do not
 // pass here.
 
-// openSession returns the function that ends a session in the container. The container of `debug` stands for the task
-// whose processes it shares.
-func (g taskGuard) openSession(ctx context.Context, name string) (end func(), err error) {
+// findSessionTask returns the agent, and the labels of the task's container in which a session counts. The container
+// of `debug` stands for the task whose processes it shares. The agent is nil if there is nothing to keep awake.
+func (g taskGuard) findSessionTask(ctx context.Context, name string) (*agent.Agent, map[string]string) {
 	m := g.member()
 	if m == nil || m.agent.Load() == nil {
-		return func() {}, nil
+		return nil, nil
 	}
 
 	c, err := g.Inspect(ctx, name)
@@ -26,10 +27,18 @@ func (g taskGuard) openSession(ctx context.Context, name string) (end func(), er
 		c, err = g.Inspect(ctx, c.HostConfig.PidMode.Container())
 	}
 	if err != nil {
-		return func() {}, nil // the caller's own call reports what is wrong with the container
+		return nil, nil // the caller's own call reports what is wrong with the container
 	}
+	return m.agent.Load(), c.Config.Labels
+}
 
-	return m.agent.Load().OpenSession(ctx, c.Config.Labels)
+// openSession returns the function that ends a session in the container.
+func (g taskGuard) openSession(ctx context.Context, name string) (end func(), err error) {
+	a, labels := g.findSessionTask(ctx, name)
+	if a == nil {
+		return func() {}, nil
+	}
+	return a.OpenSession(ctx, labels)
 }
 
 func (g taskGuard) CreateExec(ctx context.Context, name string, r container.ExecCreateRequest) (string, error) {
@@ -43,15 +52,24 @@ func (g taskGuard) CreateExec(ctx context.Context, name string, r container.Exec
 }
 
 func (g taskGuard) StartExec(ctx context.Context, id string, o engine.ExecStart) error {
-	if exec, err := g.InspectExec(ctx, id); err == nil {
-		end, err := g.openSession(ctx, exec.ContainerID)
-		if err != nil {
-			return err
-		}
-		defer end()
+	exec, err := g.InspectExec(ctx, id)
+	if err != nil {
+		return g.Engine.StartExec(ctx, id, o) // which has Docker's error for that
 	}
 
-	return g.Engine.StartExec(ctx, id, o)
+	end, err := g.openSession(ctx, exec.ContainerID)
+	if err != nil {
+		return err
+	}
+	defer end()
+
+	if err := g.Engine.StartExec(ctx, id, o); err != nil || !o.Detach {
+		return err
+	}
+	if a, labels := g.findSessionTask(ctx, exec.ContainerID); a != nil {
+		a.FollowExec(labels, id)
+	}
+	return nil
 }
 
 func (g taskGuard) Attach(ctx context.Context, name string, o engine.AttachOptions) error {

@@ -104,11 +104,13 @@ func (v *view) deriveReadiness(spec *swarm.ServiceSpec) *cluster.Readiness {
 		r.Timeout = cluster.ReadyTimeout(spec.Labels)
 	}
 
+	// In every compatibility mode, the request that wakes a stack waits until its programs listen again.
+	behavior, maySleep := cluster.BehaviorOf(spec.Labels), cluster.MaySleep(spec)
+
 	// A task on the host's network would report the sockets of the whole machine.
-	behavior := cluster.BehaviorOf(spec.Labels)
 	if !cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork) {
 		_, hasQueueLabel := spec.Labels[cluster.LabelQueueTimeout]
-		r.ReportsSockets = v.readinessInputs.storesStartup && (behavior.QueuesRequests || hasQueueLabel)
+		r.ReportsSockets = v.readinessInputs.storesStartup && (behavior.QueuesRequests || hasQueueLabel || maySleep)
 		r.Published = cluster.PublishedTargets(spec)
 		if v.readinessInputs.hasEdge {
 			r.Routed = cluster.RoutedPorts(spec)
@@ -122,7 +124,7 @@ func (v *view) deriveReadiness(spec *swarm.ServiceSpec) *cluster.Readiness {
 		return nil
 	}
 
-	wantsToWait := behavior.WaitsForPorts && cluster.WaitsForPorts(spec.Labels)
+	wantsToWait := (behavior.WaitsForPorts || maySleep) && cluster.WaitsForPorts(spec.Labels)
 	r.AwaitsPorts = wantsToWait && !sharesNetworkNamespace(v.snap, spec)
 	return r
 }

@@ -132,7 +132,7 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	}
 
 	if svc.JobStatus == nil {
-		if behavior.WaitsForPorts {
+		if behavior.WaitsForPorts || cluster.MaySleep(&svc.Spec) {
 			t.AwaitedPorts = b.findAwaitedPorts(svc)
 			t.Expectation = cluster.ExpectPorts(b.findExpectedPorts(svc, t.AwaitedPorts))
 		}
