@@ -85,7 +85,7 @@ var limits = []limit{
 	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/transition",
 		"internal/cluster/gap", "internal/cluster/sleep", "internal/control/depends")},
 	{"internal/control/reconcile/idle", planner("internal/cluster/sleep", "internal/cluster/shoalapi",
-		"internal/control/reconcile/placement")},
+		"internal/control/reconcile/placement", "internal/control/depends")},
 	{"internal/control/reconcile/hold", planner("internal/control/depends", "internal/control/transition")},
 	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/placement", planner("internal/control/policy")},

@@ -117,8 +117,11 @@ func (waking) moves() []Move       { return nil }
 func (a waking) trouble() *Trouble { return a.findAnyInterference() }
 
 func (a waking) waitsFor(name string) string {
-	if !a.isWaiting(name) {
+	switch {
+	case !a.isWaiting(name):
 		return ""
+	case a.wakeTrouble != "":
+		return "the stack to wake, but " + a.wakeTrouble
 	}
 	return "the stack to wake"
 }

@@ -47,6 +47,8 @@ type View struct {
 	hasFallback bool
 	// isDormant means that a service is asleep, or on its way there or back.
 	isDormant bool
+	// wakeTrouble says why the rollout's stack cannot wake, or is "".
+	wakeTrouble string
 }
 
 // Look judges a stack's services. The stack need not have a rollout.
@@ -101,6 +103,9 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 		}
 	}
 
+	if stack.IsRollingOut() && v.isDormant {
+		v.judgeWaking()
+	}
 	if stack.IsRollingOut() && v.Activity() == ChangingServices {
 		v.reviseVerdicts()
 	}

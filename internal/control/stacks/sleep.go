@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
@@ -15,6 +16,8 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // WithObserver lets the controller say when a stack was last used. observe returns nil on a follower.
@@ -33,17 +36,21 @@ func (c *Controller) StackSleep(ctx context.Context, name string) (*shoalapi.Sta
 		return nil, notFound("stack", name)
 	}
 
-	var observed reconcile.Observed
-	if c.observe != nil {
-		observed = c.observe()
+	return new(idle.Describe(snap, name, c.findObserved(), m.Store.Now())), nil
+}
+
+// findObserved returns the nodes' reports, or nil on a follower.
+func (c *Controller) findObserved() reconcile.Observed {
+	if c.observe == nil {
+		return nil
 	}
-	return new(idle.Describe(snap, name, observed, m.Store.Now())), nil
+	return c.observe()
 }
 
 // PutStackToSleep lets a stack fall asleep now. A request that arrives meanwhile keeps it awake.
 func (c *Controller) PutStackToSleep(ctx context.Context, name string) error {
 	return c.changeSleep(ctx, name, "sleep", func(snap *store.Snapshot, now time.Time) ([]store.Change, error) {
-		return idle.PutToSleep(snap, name, now)
+		return idle.PutToSleep(snap, name, c.findObserved(), now)
 	})
 }
 
@@ -122,7 +129,42 @@ func checkSleep(before, snap *store.Snapshot, sub *submission) error {
 		sub.warn("while stack %s sleeps, its programs' own timers do not run: make scheduled jobs of those that must",
 			sub.stack)
 	}
+	if before.Preview(sub.stack) == nil {
+		warnOfWaking(before, sub)
+	}
 	return nil
+}
+
+// maxCoveredStop is the longest stop after which a service still has a visitor's usual time for its start.
+const maxCoveredStop = sleep.MaxWakeTime - 30*time.Second
+
+// warnOfWaking says what can fail the request that wakes a stack. It speaks of each service once, when that service
+// gets the label.
+func warnOfWaking(before *store.Snapshot, sub *submission) {
+	var unchecked []string
+	specs := sub.specs()
+	for _, name := range slices.Sorted(maps.Keys(specs)) {
+		spec := specs[name]
+		old, existed := before.ServiceByName(name)
+		c := spec.TaskTemplate.ContainerSpec
+		if !cluster.MaySleep(&spec) || (existed && cluster.MaySleep(&old.Spec)) || c == nil {
+			continue
+		}
+
+		if c.Healthcheck == nil {
+			unchecked = append(unchecked, name)
+		}
+		if c.StopGracePeriod != nil && *c.StopGracePeriod > maxCoveredStop {
+			sub.warn("a request that arrives while %s falls asleep fails if the stop takes over %s: "+
+				"let its program exit on SIGTERM, or lower stop_grace_period", name, timespec.Format(maxCoveredStop))
+		}
+	}
+
+	if len(unchecked) > 0 {
+		sub.warn("the file has no health check for %s, so on waking Shoal can only wait for listening ports: "+
+			"add a healthcheck to a service that listens before it is ready, as Redis does while it loads",
+			text.ListSome(unchecked, 4))
+	}
 }
 
 // describeSleep returns [shoalapi.Stack.Sleep].

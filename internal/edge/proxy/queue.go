@@ -213,7 +213,7 @@ func (u *upstream) awaitTask(r *http.Request) error {
 		switch u.queue.wait(r, u.askToWake) {
 		case gapEnded:
 		case stillWaking:
-			return errWaking
+			return u.explainLongWake()
 		case queueFull:
 			return errQueueFull
 		case clientLeft:

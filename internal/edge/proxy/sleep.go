@@ -3,6 +3,7 @@ package proxy
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,19 +19,43 @@ const (
 	awaitedTime = 15 * time.Second
 )
 
-// errWaking ends the wait of a browser, which gets wakingPage.
-var errWaking = errors.New("the service is waking")
+// These end the wait of a browser, which gets wakingPage or troublePage.
+var (
+	errWaking     = errors.New("the service is waking")
+	errCannotWake = errors.New("the service is asleep, and cannot wake")
+)
 
-// wakingPage says nothing about the stack, because the client may be anyone.
-var wakingPage = plainPage{title: "This site is starting", text: "The page reloads by itself in a moment."}.render()
+// The pages say nothing about the stack, because the client may be anyone. troublePage reloads too, which keeps the
+// stack's place in the queue for memory.
+var (
+	wakingPage  = plainPage{title: "This site is starting", text: "The page reloads by itself in a moment."}.render()
+	troublePage = plainPage{title: "This site is unavailable", text: "The page keeps trying by itself."}.render()
+)
 
 // respondWaking sends wakingPage. It is the edge's own answer, and no failure of the service.
 func respondWaking(w http.ResponseWriter, r *http.Request) {
 	exchangeOf(r).turnedAway = errWaking.Error()
+	respondWithReload(w, wakingPage, "1")
+}
 
-	w.Header().Set("Refresh", "1")
-	w.Header().Set("Retry-After", "1")
-	respondWithPage(w, http.StatusServiceUnavailable, wakingPage)
+// respondCannotWake sends troublePage, which counts as a failed request.
+func respondCannotWake(w http.ResponseWriter, r *http.Request) {
+	exchangeOf(r).err = errCannotWake
+	respondWithReload(w, troublePage, retryAfter)
+}
+
+func respondWithReload(w http.ResponseWriter, page, seconds string) {
+	w.Header().Set("Refresh", seconds)
+	w.Header().Set("Retry-After", seconds)
+	respondWithPage(w, http.StatusServiceUnavailable, page)
+}
+
+// explainLongWake returns the error for a browser that has waited long enough.
+func (u *upstream) explainLongWake() error {
+	if sleepers := u.sleepers.Load(); sleepers != nil && !slices.ContainsFunc(*sleepers, (*sleeper).canWake) {
+		return errCannotWake
+	}
+	return errWaking
 }
 
 // willReload reports whether a browser will show wakingPage, and ask again. Crawlers and scripts may accept HTML too,
@@ -106,6 +131,12 @@ func (s *sleeper) follow(route sleep.Route) {
 		signal(s.news)
 	}
 	s.route = route
+}
+
+func (s *sleeper) canWake() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.route.HasTrouble
 }
 
 func (s *sleeper) describe() sleep.Traffic {

@@ -170,3 +170,32 @@ func TestARefusedRequestWakesNothing(t *testing.T) {
 		e.wantTraffic("afterwards", sleep.Traffic{Nap: 7, IdleFor: time.Minute})
 	})
 }
+
+func TestABrowserIsNotToldOfAStartThatCannotHappen(t *testing.T) {
+	runSleepingEdge(t, func(t *testing.T, e *sleepingEdge) {
+		route := routeAsleep
+		route.HasTrouble = true
+		e.set(route)
+
+		w := <-e.start(http.MethodGet, http.Header{"Sec-Fetch-Mode": {"navigate"}, "Accept": {"text/html"}})
+		if w.Code != http.StatusServiceUnavailable || w.Body.String() != troublePage {
+			t.Errorf("got %d %q, want 503 with the page about the trouble", w.Code, w.Body)
+		}
+	})
+}
+
+func TestAWaitingRequestGetsTheTimeOfASlowStop(t *testing.T) {
+	runSleepingEdge(t, func(t *testing.T, e *sleepingEdge) {
+		e.set(routeAsleep)
+		done := e.start(http.MethodGet, nil)
+
+		route := routeAsleep
+		route.Patience += time.Minute
+		e.set(route)
+		time.Sleep(route.Patience - time.Second)
+		e.set(routeAwake)
+		if w := <-done; w.Code != http.StatusOK {
+			t.Errorf("got %d, want 200", w.Code)
+		}
+	})
+}

@@ -327,6 +327,8 @@ func newErrorHandler(logger *slog.Logger) errorHandler {
 		switch {
 		case err == errWaking:
 			respondWaking(w, r)
+		case err == errCannotWake:
+			respondCannotWake(w, r)
 		case errors.Is(err, errNoTasks):
 			exchangeOf(r).err = err
 			if err == errQueueFull {

@@ -20,9 +20,9 @@ import (
 
 // This file has what users ask of a stack's sleep. Their changes only begin a phase, which the planner takes further.
 
-// PutToSleep returns the changes that let a stack fall asleep although it has not been idle.
-func PutToSleep(snap *store.Snapshot, name string, now time.Time) ([]store.Change, error) {
-	b := newPlanBuilder(snap, reconcile.Env{Now: now})
+// PutToSleep returns the changes that let a stack fall asleep although it has not been idle. observed may be nil.
+func PutToSleep(snap *store.Snapshot, name string, observed reconcile.Observed, now time.Time) ([]store.Change, error) {
+	b := newPlanBuilder(snap, reconcile.Env{Now: now, Observed: observed})
 	s := b.findStack(name)
 
 	var obstacle string
@@ -37,7 +37,9 @@ func PutToSleep(snap *store.Snapshot, name string, now time.Time) ([]store.Chang
 			s.sleepers[i] = cluster.ShallowCopy(svc)
 			s.sleepers[i].Sleep = nil
 		}
-		obstacle = b.findPresentObstacle(s)
+
+		// The user may be making room, and can put the other stacks to sleep too.
+		obstacle = cmp.Or(b.findPresentObstacle(s), b.findLackOfRoom(s, func(stack) bool { return true }))
 	}
 	if obstacle != "" {
 		return nil, errdefs.ErrConflict.WithMessage(fmt.Sprintf("stack %s cannot sleep: %s", name, obstacle))

@@ -3,7 +3,8 @@
 // service stops and starts the tasks. See ADR 126.
 //
 // obstacles.go says which stacks cannot sleep, use.go when a stack is idle, needs.go what wakes it, memory.go
-// whether it fits, and turns.go when it starts. The planner has one key, because all stacks share one queue.
+// whether it fits, turns.go when it starts, and visitors.go when its visitors get in. workers.go and room.go keep it
+// awake for background work, and if it could not wake. The planner has one key, because all stacks share one queue.
 package idle
 
 import (
@@ -245,7 +246,7 @@ func (b *planBuilder) planSettling(s stack) {
 	switch deadline := state.Since.Add(settleTimeout); {
 	case b.findCause(s) != "":
 		b.setAwake(s, "it is needed")
-	case !state.IsForced && b.findLastUse(s).idleFor < cluster.MinSleepAfter:
+	case !state.IsForced && b.hasJustBeenUsed(s):
 		b.setAwake(s, "it has just been used")
 	case b.haveEdgesConfirmed(s):
 		b.change("stack "+s.name+" falls asleep", s.sleepers, func(svc *cluster.Service) {
@@ -259,10 +260,21 @@ func (b *planBuilder) planSettling(s stack) {
 	}
 }
 
-// withdrawRequest takes a stack that is no longer asked for out of the queue for memory.
+// withdrawRequest takes a stack that is no longer asked for out of the queue for memory. A shortage stays until the
+// stack would fit, or else the site would look sound between two visitors who both get an error.
 func (b *planBuilder) withdrawRequest(s stack) {
+	shortage := s.state().Shortage
+	if shortage != "" {
+		if present, isKnown := b.findShortage(s, nil); isKnown && present == "" {
+			shortage = ""
+		}
+		b.replanAt(b.env.Now.Add(obstacleInterval))
+	}
+
 	b.change("stack "+s.name+" is no longer asked for", s.sleepers, func(svc *cluster.Service) {
-		svc.Sleep.Cause, svc.Sleep.WantedAt, svc.Sleep.Shortage = "", time.Time{}, ""
+		if svc.Sleep != nil {
+			svc.Sleep.Cause, svc.Sleep.WantedAt, svc.Sleep.Shortage, svc.Sleep.StopTime = "", time.Time{}, shortage, 0
+		}
 	})
 }
 
@@ -279,6 +291,7 @@ func (b *planBuilder) wake(r wakeRequest) {
 		// A program may connect to another before that listens. A lone service is spared the change to the firewall.
 		if len(r.sleepers) > 1 {
 			svc.Gap = cluster.NewGap(&svc.Spec, b.env.Now)
+			svc.Sleep.AwaitsStack = b.mayInstructEdge(svc)
 		}
 	})
 }
@@ -293,11 +306,12 @@ func (b *planBuilder) planWaking(s stack) {
 			return
 		}
 
+		b.instructEdge(s, svc)
 		deadline := svc.Sleep.Since.Add(sleep.MaxWakeTime)
 		switch {
 		case isAbandoned, !b.env.Now.Before(deadline), b.countCrashes(svc) >= maxCrashes:
 			svc.Sleep = nil
-		case len(b.listStarting(svc)) > 0:
+		case len(b.listStarting(svc)) > 0, svc.Sleep.AwaitsStack:
 			b.replanAt(deadline)
 		case len(b.listUnmeasured(svc)) > 0: // the next stack in the queue would be promised their memory
 			b.replanAt(b.env.Now.Add(reportInterval))

@@ -45,9 +45,13 @@ func (b *planBuilder) wakeInOrder(requests []wakeRequest) {
 	for _, r := range requests {
 		needs := b.sumMemory(r.stack, b.listStarting)
 		nodes := slices.Sorted(maps.Keys(needs))
-		shortage, hasTurn := b.findShortage(needs, promised), b.hasFreeTurns(nodes, turns)
-		if r.state().IsForced {
+		shortage, isKnown := b.findShortage(r.stack, promised)
+		hasTurn := b.hasFreeTurns(nodes, turns)
+		switch {
+		case r.state().IsForced:
 			shortage, hasTurn = "", true
+		case !isKnown: // a report is on its way, which is no trouble
+			shortage, hasTurn = r.state().Shortage, false
 		}
 
 		// Backups are all due at one time of the night. They take turns, and so leave the memory to visitors.
@@ -78,6 +82,7 @@ func (b *planBuilder) enqueue(r wakeRequest, shortage string) {
 	b.change("stack "+r.name+" waits for memory or its turn", r.sleepers, func(svc *cluster.Service) {
 		if svc.Sleep != nil {
 			svc.Sleep.Cause, svc.Sleep.WantedAt, svc.Sleep.Shortage = r.cause, r.since, shortage
+			b.allowForStops(svc)
 		}
 	})
 }
@@ -127,16 +132,28 @@ func (b *planBuilder) sumMemory(s stack, listTasks func(*cluster.Service) []*clu
 	for _, svc := range s.sleepers {
 		for _, t := range listTasks(svc) {
 			if svc.Sleep != nil && t.NodeID != "" {
-				sums[t.NodeID] += cmp.Or(svc.Sleep.Memory, assumedMemory)
+				sums[t.NodeID] += expectMemory(svc, t)
 			}
 		}
 	}
 	return sums
 }
 
-// findShortage returns why a stack with these needs cannot wake now, or "". The text stays the same while the free
-// memory changes, since it is stored.
-func (b *planBuilder) findShortage(needs, promised map[string]int64) string {
+// expectMemory returns what a task of a dormant service will use.
+func expectMemory(svc *cluster.Service, t *cluster.Task) int64 {
+	measured := cmp.Or(svc.Sleep.Memory, assumedMemory)
+	if t.SpecVersion > svc.Sleep.SpecVersion { // the measure is of the old program, which the change may have shrunk
+		return min(measured, assumedMemory)
+	}
+	return measured
+}
+
+// findShortage returns why a sleeping stack cannot wake now, or "". The text stays the same while the free memory
+// changes, since it is stored. isKnown is false while a new leader waits for a node's report.
+func (b *planBuilder) findShortage(s stack, promised map[string]int64) (shortage string, isKnown bool) {
+	// A task starts only after its predecessor has stopped, and has given its memory back.
+	needs, returned := b.sumMemory(s, b.listStarting), b.sumMemory(s, b.listStopping)
+
 	for _, id := range slices.Sorted(maps.Keys(needs)) {
 		n, exists := b.snap.Node(id)
 		if !exists {
@@ -144,17 +161,19 @@ func (b *planBuilder) findShortage(needs, promised map[string]int64) string {
 		}
 
 		report, at := b.reportOf(id)
-		headroom := min(max(report.TotalMemory/10, minHeadroom), maxHeadroom)
+		spare := report.FreeMemory - promised[id] - headroomOf(report)
 		switch {
 		case at.IsZero() && !isTooOld(n) && b.env.Now.Sub(b.env.Observed.LeaderSince()) < newLeaderPatience:
-			return "node " + n.Description.Hostname + " has yet to report its free memory"
-		case report.TotalMemory > 0 && needs[id] > report.FreeMemory-promised[id]-headroom:
+			return "", false
+		case report.TotalMemory > 0 && needs[id]-returned[id] > spare:
 			return fmt.Sprintf("node %s cannot spare the %s of memory that the stack last used there",
-				n.Description.Hostname, text.Size(needs[id]))
+				n.Description.Hostname, text.Size(needs[id])), true
 		}
 	}
-	return ""
+	return "", true
 }
+
+func headroomOf(r sleep.Report) int64 { return min(max(r.TotalMemory/10, minHeadroom), maxHeadroom) }
 
 // measureMemory returns what the largest running task of a service uses, or 0 if no node has reported that.
 func (b *planBuilder) measureMemory(svc *cluster.Service) (largest int64) {

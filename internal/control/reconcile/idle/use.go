@@ -117,21 +117,25 @@ func (b *planBuilder) findReasonToStayAwake(s stack) (reason string, lookAgainAt
 		after = min(after, sleepAfterBackup)
 	}
 
-	if use := b.findLastUse(s); use.idleFor < after {
+	if use, mustRestFor := b.findRecentUse(s, after); use.idleFor < mustRestFor {
 		reason = use.what
 		if use.idleFor > 0 {
 			reason += fmt.Sprintf(" in the last %s", use.idleFor.Truncate(time.Second)+time.Second)
 		}
 
 		// Only a later report can show that the time is up.
-		left := after - use.idleFor - b.env.Now.Sub(use.reportedAt)
+		left := mustRestFor - use.idleFor - b.env.Now.Sub(use.reportedAt)
 		if use.reportedAt.IsZero() || left < reportInterval {
 			left = reportInterval
 		}
 		return reason, b.env.Now.Add(left)
 	}
 
-	return b.findPresentObstacle(s), b.env.Now.Add(obstacleInterval)
+	reason = b.findPresentObstacle(s)
+	if reason == "" {
+		reason = b.findLackOfRoom(s, b.isAboutToSleep)
+	}
+	return reason, b.env.Now.Add(obstacleInterval)
 }
 
 // haveEdgesConfirmed reports whether each edge keeps the stack's new requests waiting. Its report of that also tells

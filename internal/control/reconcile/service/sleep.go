@@ -103,44 +103,17 @@ func (b *planBuilder) mayWaitForStack() bool {
 
 func (b *planBuilder) hasRunningDependents() bool {
 	isRunning := func(t *cluster.Task) bool { return t.DesiredState != swarm.TaskStateReady && b.snap.MayBeRunning(t) }
-	isNeeded := func(n need) bool { return n.service.ID == b.stored.ID }
+	isNeeded := func(n depends.Need) bool { return n.Service.ID == b.stored.ID }
 
 	stack := b.snap.StackServices(b.stored.Spec.Labels[cluster.LabelStack])
 	return slices.ContainsFunc(stack, func(s *cluster.Service) bool {
-		return s.Sleep != nil && slices.ContainsFunc(listNeeds(b.snap, s), isNeeded) &&
+		return s.Sleep != nil && slices.ContainsFunc(depends.ListNeeds(b.snap, s), isNeeded) &&
 			slices.ContainsFunc(slices.Collect(b.snap.TasksByService(s.ID)), isRunning)
 	})
 }
 
 func (b *planBuilder) hasWakingDependency() bool {
-	return slices.ContainsFunc(listNeeds(b.snap, b.stored), func(n need) bool {
-		return n.service.Sleep.Is(sleep.Waking) && !depends.Satisfies(b.snap, n.service, n.condition, false)
+	return slices.ContainsFunc(depends.ListNeeds(b.snap, b.stored), func(n depends.Need) bool {
+		return n.Service.Sleep.Is(sleep.Waking) && !depends.Satisfies(b.snap, n.Service, n.Condition, false)
 	})
-}
-
-// need is a dependency whose service has been looked up.
-type need struct {
-	service   *cluster.Service
-	condition string
-}
-
-// listNeeds returns the dependencies of a service, and theirs. A program often reaches its database only through a
-// migration, which does not run again.
-func listNeeds(snap *store.Snapshot, s *cluster.Service) (needs []need) {
-	seen := map[string]bool{s.ID: true}
-	for queue := []*cluster.Service{s}; len(queue) > 0; queue = queue[1:] {
-		for _, d := range queue[0].Dependencies() {
-			target, exists := snap.ResolveDependency(queue[0], d)
-			if !exists || target.ID == s.ID {
-				continue
-			}
-
-			needs = append(needs, need{target, d.Condition})
-			if !seen[target.ID] {
-				seen[target.ID] = true
-				queue = append(queue, target)
-			}
-		}
-	}
-	return needs
 }
