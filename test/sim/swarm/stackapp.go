@@ -85,7 +85,7 @@ var conflicts = map[feature][]feature{
 	dataOnHost:       {backups, requiredCheckpoints, volumeReplica, automaticFailover, threeNodes, threeManagers},
 	ownDisk:          {threeNodes, threeManagers},
 	followedTag:      {mountedCode, tagVariable, versionVariable, builtImage},
-	swarmFile:        {mountedCode, tagVariable, builtImage, productionFile, loopbackPort, sleeps},
+	swarmFile:        {mountedCode, tagVariable, builtImage, productionFile, loopbackPort},
 	migrationHook:    {migrationService},
 	startFirst:       {stopFirst},
 	pausesOnFailure:  {rollsBack},

@@ -57,6 +57,7 @@ func (o *stackOracle) equipMachine(ctx context.Context, h *host, m *node.Machine
 	m.Engine, m.Builder = appEngine{m.Engine, o}, appBuilder{host: h, oracle: o}
 	m.ListSockets = func(pid int) ([]netip.AddrPort, error) { return findProcess(pid).listSockets(), nil }
 	m.Listens = func(pid int) (bool, error) { return len(findProcess(pid).listSockets()) > 0, nil }
+	m.Memory = func() (free, total int64) { return o.sleep.measureMemory() }
 	m.Accepts = func(context.Context, netip.AddrPort) bool { return false } // no port is open without a socket
 }
 
@@ -174,6 +175,9 @@ func (e appEngine) Measure(ctx context.Context, name string) (usage.Counters, er
 	counters, err := e.Engine.Measure(ctx, name)
 	if !e.oracle.isBusy.Load() {
 		counters[usage.CPUSeconds] = 0
+	}
+	if size := e.oracle.sleep.containerMemory.Load(); size > 0 {
+		counters[usage.OwnMemoryBytes] = float64(size)
 	}
 	return counters, err
 }

@@ -27,6 +27,8 @@ func listEvents() map[string]verb {
 		"load":      {passing, func(u *stackUser, s step) error { return u.flip(&u.isBusy, s, "high", "low") }},
 		"visitors":  {harmless, (*stackUser).directVisitors},
 
+		"memory":                {passing, (*stackUser).setMemory},
+		"queue jobs":            {passing, (*stackUser).queueJobs},
 		"heal code":             {passing, (*stackUser).healCode},
 		"kill next client":      {passing, (*stackUser).planClientsDeath},
 		"crash leader at":       {passing, (*stackUser).planLeadersDeath},

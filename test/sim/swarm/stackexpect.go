@@ -40,6 +40,8 @@ func listExpectations() map[string]verb {
 		"prompt-end":       (*stackUser).expectPromptEnd,
 		"color":            (*stackUser).expectColor,
 		"alert":            (*stackUser).expectAlert,
+		"jobs-done":        (*stackUser).expectJobsDone,
+		"served":           (*stackUser).expectServed,
 		"dumps":            (*stackUser).expectDumps,
 		"no-preview":       (*stackUser).expectNoPreview,
 	} {

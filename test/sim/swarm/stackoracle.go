@@ -25,6 +25,7 @@ type stackOracle struct {
 
 	// isBusy makes each container use a whole CPU, and refusesStarts makes the start of each fail.
 	isBusy, refusesStarts atomic.Bool
+	sleep                 sleepConditions
 
 	mu        sync.Mutex
 	traits    []trait           // by version of the code or of the database

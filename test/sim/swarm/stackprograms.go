@@ -117,6 +117,7 @@ type appProcess struct {
 	hasEnded         atomic.Bool
 	listensOn        atomic.Int32 // a port, or 0
 	accepted, opened atomic.Uint64
+	finishedJobs     atomic.Uint64
 }
 
 // followEvent begins and ends the process of a container.
