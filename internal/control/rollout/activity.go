@@ -117,11 +117,8 @@ func (waking) moves() []Move       { return nil }
 func (a waking) trouble() *Trouble { return a.findAnyInterference() }
 
 func (a waking) waitsFor(name string) string {
-	switch {
-	case !a.isWaiting(name):
+	if !a.isWaiting(name) {
 		return ""
-	case a.wakeTrouble != "":
-		return "the stack to wake, but " + a.wakeTrouble
 	}
 	return "the stack to wake"
 }

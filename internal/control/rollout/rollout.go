@@ -47,8 +47,6 @@ type View struct {
 	hasFallback bool
 	// isDormant means that a service is asleep, or on its way there or back.
 	isDormant bool
-	// wakeTrouble says why the rollout's stack cannot wake, or is "".
-	wakeTrouble string
 }
 
 // Look judges a stack's services. The stack need not have a rollout.

@@ -1,8 +1,6 @@
 package rollout
 
 import (
-	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -13,19 +11,18 @@ import (
 // maxWaitForMemory is how long a rollout waits for memory to wake the old programs, before it goes on without them.
 const maxWaitForMemory = 30 * time.Second
 
-// judgeWaking notes why a dormant stack does not wake. If the wake is refused, the rollout changes the services while
-// they sleep, since the new programs may be the smaller ones. See ADR 143.
+// judgeWaking lets the rollout change the services while they sleep if their wake is refused, since the new programs
+// may be the smaller ones. See ADR 143.
 func (v *View) judgeWaking() {
-	hasBegun := false
-	for _, name := range slices.Sorted(maps.Keys(v.services)) {
-		if in := intent.Of(v.snap, v.services[name], v.now); in.Reason.IsAboutSleep() {
-			v.wakeTrouble = cmp.Or(v.wakeTrouble, in.Trouble)
+	hasTrouble, hasBegun := false, false
+	for _, s := range v.services {
+		if in := intent.Of(v.snap, s, v.now); in.Reason.IsAboutSleep() {
+			hasTrouble = hasTrouble || in.Trouble != ""
 			hasBegun = hasBegun || !in.Until.IsZero() // a wait for memory has no deadline
 		}
 	}
 
-	isRefused := v.wakeTrouble != "" && !hasBegun
-	if isRefused && !slices.ContainsFunc(v.rollout.Changes, v.needsStackAwake) {
+	if hasTrouble && !hasBegun && !slices.ContainsFunc(v.rollout.Changes, v.needsStackAwake) {
 		v.isDormant = !v.hasPassed(v.rollout.StartedAt.Add(maxWaitForMemory))
 	}
 }

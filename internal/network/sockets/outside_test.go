@@ -17,7 +17,7 @@ eth0	0001000A	00000000	0001	0	0	0	00FFFFFF	0	0	0
 
 	for routes, want := range map[string]int64{localRoutes: 0, localRoutes + defaultRoute: 100} {
 		if sent, received := countData(devices, findDefaultInterface(routes)); sent != want || received != 0 {
-			t.Errorf("got %d bytes sent and %d received, want %d and 0, with the routes\n%s", sent, received, want, routes)
+			t.Errorf("got %d bytes sent and %d received, want %d and 0, for\n%s", sent, received, want, routes)
 		}
 	}
 }

@@ -36,12 +36,19 @@ func (c *sleepConditions) measureMemory() (free, total int64) {
 	return free, hostMemory
 }
 
+// isMemoryShort reports whether a stack may be unable to wake, which is a failure and no planned outage.
+func (c *sleepConditions) isMemoryShort() bool {
+	free, total := c.measureMemory()
+	return free < total/2
+}
+
 // setMemory sets the hosts' free memory and what each container needs, and waits until the nodes have measured both.
 func (u *stackUser) setMemory(s step) error {
 	free, freeErr := strconv.ParseInt(s.arg(0), 10, 32)
 	needed, neededErr := strconv.ParseInt(s.arg(1), 10, 32)
 	u.sleep.freeMemory.Store(free * megabyte)
 	u.sleep.containerMemory.Store(needed * megabyte)
+	u.memory.hasBeenHarmed = u.memory.hasBeenHarmed || u.sleep.isMemoryShort()
 
 	time.Sleep(20 * time.Second)
 	return errors.Join(freeErr, neededErr)

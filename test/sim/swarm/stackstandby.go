@@ -54,7 +54,7 @@ func invitesStandby(snap *store.Snapshot) bool {
 
 // checkStandby checks that a standby cluster would have stayed out of a step in which nothing has failed.
 func (u *stackUser) checkStandby(v verdict) {
-	if u.hasExcuseForOutage(v) || !v.wasServed {
+	if u.hasExcuseForOutage(v) || !v.wasServed || u.sleep.isMemoryShort() {
 		return
 	}
 

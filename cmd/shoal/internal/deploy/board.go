@@ -98,6 +98,10 @@ func (b *board) show(ctx context.Context, title string, view serviceView, now ti
 		b.rows[name].Status("pulling its image; no service has changed yet")
 	case lastStep(steps).Failure != "": // the explanation of the failure has it
 	case view.WaitsFor != "" && !trial.IsOpen() && (lastStep(steps).Task == "" || !lastStep(steps).Ended.IsZero()):
+		if view.Verdict != nil && view.Verdict.Problem == status.CannotWake {
+			details, _ := b.describeFindings(ctx, view, now)
+			b.rows[name].SetDetails(details)
+		}
 		b.rows[name].Status("waits for %s", view.WaitsFor)
 	case steps.Held:
 		b.rows[name].Status("%s", describeHold(steps))

@@ -11,8 +11,8 @@ import (
 // job that waits for a mail server uses no CPU, and shows itself only when it ends. See ADR 143.
 const quietTime = time.Minute
 
-// findLastOutput returns what one of the stack's workers, which are the tasks that listen on no port, has last done. Its
-// text is empty if they have done nothing since their nodes began to watch.
+// findLastOutput returns what one of the stack's workers, which are the tasks that listen on no port, has last done.
+// Its text is empty if they have done nothing since their nodes began to watch.
 func (b *planBuilder) findLastOutput(s stack) (last lastUse, hasWorker bool) {
 	for _, svc := range s.sleepers {
 		for t := range b.snap.TasksByService(svc.ID) {
