@@ -65,7 +65,7 @@ func TestVerdicts(t *testing.T) {
 
 	// The compatibility mode swarm reports no other kill.
 	sl.shoal(1, "stack", "deploy", "--detach=false", "-c", sl.writeTempFile(stubbornSleeper), "wiki")
-	sl.shoal(1, "stack", "sleep", "wiki")
+	await("WARNING: service wiki_web was killed", false, "stack", "sleep", "wiki")
 	await(`\AWARNING: wiki_web was killed as it fell asleep(?s:.*)\nweb +asleep`, false, "status", "wiki")
 
 	out := await(`\ADOWN: site_web fails 100 % of its requests(?s:.*)\nweb +failing +1/1`, true, "status", "site")

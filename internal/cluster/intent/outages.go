@@ -54,6 +54,13 @@ func judgeSleep(r Records, s *cluster.Service, reason Reason) Intent {
 		in.Until = s.Sleep.Since.Add(sleep.MaxWakeTime)
 	}
 
+	// The scheduler refuses a task until its volume has arrived, which is as planned.
+	if v := findClosedVolume(r, s); v != nil {
+		in.Until = latest(in.Until, v.Moving.Since.Add(maxDataStepTime))
+		in.Trouble = cmp.Or(in.Trouble, describeDownNode(r, v.Home), findLostTarget(r, v))
+		return in
+	}
+
 	for t := range r.TasksByService(s.ID) {
 		if t.WantsToRun() && !t.Ended() {
 			in.Trouble = cmp.Or(in.Trouble, describeDownNode(r, t.NodeID), describeRefusal(t))

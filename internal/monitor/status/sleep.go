@@ -38,10 +38,11 @@ func isRefused(t *cluster.Task) bool {
 }
 
 // isBlocked reports whether the task of a sleeping slot could not start if it were asked to.
-func (s Slot) isBlocked(snap Records) bool {
+func (s Slot) isBlocked(snap Records, in intent.Intent) bool {
 	isUnprepared := s[0].Status.State != swarm.TaskStateReady
 	isRejected := isUnprepared && s.hasJustFailed() && s.findLastEnded().Status.State == swarm.TaskStateRejected
-	return isOnDownNode(snap, s[0]) || isRefused(s[0]) || isRejected
+	isStranded := in.Trouble != "" && (isOnDownNode(snap, s[0]) || isRefused(s[0])) // else it waits as planned
+	return isStranded || isRejected
 }
 
 // hasJustFailed reports whether a task has failed, and none has run since. The count of attempts does not tell that,

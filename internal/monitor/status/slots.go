@@ -81,7 +81,7 @@ func judgeStanding(snap Evidence, s *cluster.Service, in intent.Intent, now time
 			continue
 		case !in.Reason.IsAboutSleep():
 			isStuck = slot.isStuck(snap, starts, p.Start)
-		case in.Reason != intent.FallingAsleep && slot.isBlocked(snap):
+		case in.Reason != intent.FallingAsleep && slot.isBlocked(snap, in):
 			isStuck = true
 			st.blocked++
 		default: // it waits for its turn to start

@@ -188,6 +188,21 @@ func TestASuccessorWaitsForTheRoomOfATaskThatFallsAsleep(t *testing.T) {
 	s.expectPlainVerdict("down, down: cannot wake: no suitable node")
 }
 
+func TestASleepingServiceWaitsForItsVolumesMove(t *testing.T) {
+	s := newSingleSite(t)
+	plantest.Change(s.Swarm, s.fallAsleep(), func(t *cluster.Task) {
+		t.NodeID, t.Status.State, t.Status.Err = "", swarm.TaskStatePending, "its volume is moving"
+	})
+
+	v := &cluster.Volume{Name: "data", Home: "a", Epoch: 1, Users: []cluster.VolumeUser{{Service: "web", Slot: 1}}}
+	v.ID, v.Moving = "v", &cluster.VolumeMove{To: "a", Step: cluster.StepLast, Since: s.Now}
+	s.Put(v)
+	s.expectPlainVerdict("ok, asleep")
+
+	s.Now = s.Now.Add(15 * time.Minute)
+	s.expectPlainVerdict("down, down: cannot wake: it takes longer than planned")
+}
+
 func TestAKillAtFallingAsleepShowsThroughTheSleep(t *testing.T) {
 	s := newSingleSite(t)
 	s.fallAsleep(hasFinding(cluster.FindingKilled, "a task ignored SIGTERM"))

@@ -279,7 +279,8 @@ func (u *stackUser) checkHistory() {
 	u.checkCheckpoints()
 	for a := range store.List[*cluster.Alert](u.world.snapshot()) {
 		isOnService := strings.Contains(a.What, stackName+"_web") || strings.Contains(a.What, stackName+"_db")
-		if isOnService && !a.FiredAt.IsZero() && !u.memory.hasBeenHarmed {
+		isKillDue := a.Rule == "sleep-killed" && u.app.has(startScript)
+		if isOnService && !a.FiredAt.IsZero() && !u.memory.hasBeenHarmed && !isKillDue {
 			u.reportf(ruleAlerts, "an alert has fired, although nothing has gone wrong: %s: %s", a.What, a.Why)
 		}
 	}

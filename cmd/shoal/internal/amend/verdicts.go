@@ -3,28 +3,20 @@ package amend
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/docker/cli/cli/streams"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-const (
-	// verdictsTimeout keeps a list from waiting long for what it can do without.
-	verdictsTimeout = 5 * time.Second
-	maxVerdictsSize = 64 << 20
-	// columnGap separates the columns of Docker's tables.
-	columnGap = "   "
-)
+// columnGap separates the columns of Docker's tables.
+const columnGap = "   "
 
 // tableMarker adds the words of verdicts to the lines of one of Docker's tables, and returns the verdicts on its rows.
 type tableMarker func(lines []string, verdicts []shoalapi.Verdict) (shown []shoalapi.Verdict)
@@ -39,11 +31,11 @@ func (c *Cli) addVerdicts(list *cobra.Command, mark tableMarker) {
 			return run(cmd, args)
 		}
 
-		ctx, cancel := context.WithTimeout(cmd.Context(), verdictsTimeout)
+		ctx, cancel := context.WithCancel(cmd.Context())
 		defer cancel()
 
 		fetched := make(chan []shoalapi.Verdict, 1)
-		go func() { fetched <- c.fetchVerdicts(ctx) }()
+		go func() { fetched <- daemon.FetchVerdicts(ctx, c.Cli, "") }()
 
 		var table strings.Builder
 		c.out = streams.NewOut(&table)
@@ -59,21 +51,11 @@ func (c *Cli) addVerdicts(list *cobra.Command, mark tableMarker) {
 
 		for _, v := range shown {
 			if v.Health == shoalapi.HealthDown {
-				fmt.Fprintln(c.Err(), progress.Wrap("WARNING: service "+v.Name+" "+v.DescribeProblem(), "  "))
+				daemon.WarnOfProblem(c, v)
 			}
 		}
 		return err
 	}
-}
-
-// fetchVerdicts returns nothing if the manager is too old to have verdicts, or has no leader to confirm them.
-func (c *Cli) fetchVerdicts(ctx context.Context) (verdicts []shoalapi.Verdict) {
-	ctx, staleWarning := daemon.RecordStale(ctx)
-	_, err := daemon.DoJSON(ctx, c.Cli, http.MethodGet, shoalapi.PathVerdicts, maxVerdictsSize, &verdicts)
-	if err != nil || staleWarning.Load() != nil {
-		return nil
-	}
-	return verdicts
 }
 
 // describeMark returns what follows a count, or "" if the count and the mode say enough.

@@ -44,6 +44,12 @@ func putToSleep(ctx context.Context, dockerCLI command.Cli, stack string) error 
 		return fmt.Errorf("stack %s is %s", stack, state)
 	}
 
+	for _, v := range daemon.FetchVerdicts(ctx, dockerCLI, stack) {
+		if v.Intent.Reason.IsAboutSleep() {
+			daemon.WarnOfProblem(dockerCLI, v)
+		}
+	}
+
 	fmt.Fprintf(dockerCLI.Out(), "Stack %s is asleep.\n", stack)
 	return nil
 }
