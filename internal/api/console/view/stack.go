@@ -33,6 +33,10 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 			"protect-stack", "change-variables", "change-git-settings", "disconnect-git",
 			"rollback-with-data", "restore-stack", "begin-maintenance"),
 	}
+	if verdict, hasServices := r.judgeStacks()[name]; hasServices {
+		out.Verdict = &verdict
+	}
+
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
 	out.Revisions = r.describeRevisions(name)

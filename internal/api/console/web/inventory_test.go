@@ -266,6 +266,7 @@ func listTimeline(revisions []wire.Revision) (timeline []shoalapi.TimelineEntry)
 func (v inventory) stack() wire.Stack {
 	stack := wire.Stack{
 		Name: v.service(0).Stack, Services: byID(min(v.services, 5), v.service), Can: allActions,
+		Verdict: &wire.StackState{State: "degraded", Services: 1},
 		Secrets: list(v.others, func(i int) string { return v.name(i, "card_key", "db_password", "mail_token") }),
 		Revisions: list(v.others, func(i int) wire.Revision {
 			r := wire.Revision{Number: v.others + 9 - i, CreatedAt: ago(18 + i*1500), Summary: "api:3.4" + v.suffix}

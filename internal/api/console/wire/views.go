@@ -192,6 +192,7 @@ type Join struct{ Worker, Manager string }
 // Stack is the view "stack/NAME".
 type Stack struct {
 	Name                       string
+	Verdict                    *StackState `json:",omitempty"` // nil without services
 	Services                   map[string]ServiceRow
 	Problems                   []Problem
 	Networks, Secrets, Configs []string

@@ -911,6 +911,7 @@ export interface SpreadGroup {
 
 export interface Stack {
   Name: string;
+  Verdict?: StackState;
   Services?: Record<string, ServiceRow> | null;
   Problems?: Problem[] | null;
   Networks?: string[] | null;

@@ -45,10 +45,10 @@ function groupByStack(overview: Overview): StackRow[] {
 }
 
 /** Shows the verdict on a stack, and how many of its services are in that state unless it is a plain one. */
-function StackBadge({ verdict }: { verdict?: StackState }) {
+function StackBadge({ verdict }: { verdict?: StackState | null }) {
   if (!verdict) return <Badge state="no services" tone={toneOf("warning")} />;
 
-  const isPlain = ["up", "stopped", "done", "scheduled"].includes(verdict.State);
+  const isPlain = ["up", "in maintenance", "stopped", "done", "scheduled"].includes(verdict.State);
   return (
     <Badge state={isPlain ? verdict.State : `${verdict.Services} ${verdict.State}`} tone={toneOf(verdict.State)} />
   );
@@ -231,8 +231,10 @@ function StackDetails({ stack }: { stack: Stack }) {
       crumbs={[["Stacks", link("stacks")]]}
       summary={
         <>
-          <StackState services={services} />
-          {stack.Maintenance?.IsOn && <Badge state="maintenance" tone="warning" />}
+          <StackBadge verdict={stack.Verdict} />
+          {stack.Maintenance?.IsOn && stack.Verdict?.State !== "in maintenance" && (
+            <Badge state="maintenance" tone="warning" />
+          )}
           {stack.IsProtected && <Badge state="protected" tone="good" />}
         </>
       }
