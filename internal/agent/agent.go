@@ -213,6 +213,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	a.runCtx = ctx
 
 	g.Go(func() error { return a.applier.run(ctx, a.log) })
+	g.Go(func() error { return a.applier.calls.run(ctx) })
 	g.Go(func() error { return a.runSessions(ctx) })
 	g.Go(func() error { return a.persistWatermark(ctx) })
 	g.Go(func() error { return a.watchFirewall(ctx) })

@@ -31,8 +31,9 @@ type RequestTracker interface {
 // networkApplier applies the latest desired network state in the background, one call at a time. States that are
 // superseded in the meantime are skipped.
 type networkApplier struct {
-	net  Network
-	wake chan struct{} // capacity 1
+	net   Network
+	calls *callTracker
+	wake  chan struct{} // capacity 1
 
 	mu            sync.Mutex
 	desired       network.Desired
@@ -51,11 +52,13 @@ type networkStatus struct {
 }
 
 func newNetworkApplier(n Network) networkApplier {
+	kernelUpdated := make(chan struct{}, 1)
 	return networkApplier{
 		net:           n,
+		calls:         newCallTracker(n, kernelUpdated),
 		wake:          make(chan struct{}, 1),
 		statusChanged: make(chan struct{}),
-		kernelUpdated: make(chan struct{}, 1),
+		kernelUpdated: kernelUpdated,
 	}
 }
 
@@ -167,7 +170,7 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 func (n *networkApplier) apply(ctx context.Context, d network.Desired) error {
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
-	return n.net.Apply(ctx, d)
+	return n.calls.apply(ctx, d)
 }
 
 func (n *networkApplier) listBusyTasks() []string {

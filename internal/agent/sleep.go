@@ -120,11 +120,12 @@ func (a *Agent) describeUse(ctx context.Context) *sleep.Report {
 	a.use.mu.Lock()
 	hasSleepers := len(a.use.services) > 0
 	a.use.mu.Unlock()
-	if !hasSleepers && len(traffic) == 0 {
+	calls := a.applier.calls.describe()
+	if !hasSleepers && len(traffic)+len(calls) == 0 {
 		return nil
 	}
 
-	report := &sleep.Report{Traffic: a.selectTraffic(traffic), Work: a.describeWork(ctx)}
+	report := &sleep.Report{Traffic: a.selectTraffic(traffic), Work: a.describeWork(ctx), Calls: calls}
 	if a.cfg.Memory != nil {
 		report.FreeMemory, report.TotalMemory = a.cfg.Memory()
 	}

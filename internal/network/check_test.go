@@ -88,8 +88,8 @@ func TestDifferences(t *testing.T) {
 	if d := cmp.Diff([]string{
 		"ingress port 80/tcp: the cluster state has {Protocol:tcp Published:80 Backends:[{Addr:10.0.0.5 Port:8080}] Publishing:no labels" + noGap +
 			"}, the node received {Protocol:tcp Published:80 Backends:[] Publishing:no labels" + noGap + "}",
-		"a settings of a: the cluster state has {ID:a Name:shop Subnets:[] VNI:4097 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] TaskGaps:[] Names:[]}," +
-			" the node received {ID:a Name:shop Subnets:[] VNI:4099 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] TaskGaps:[] Names:[]}",
+		"a settings of a: the cluster state has {ID:a Name:shop Subnets:[] VNI:4097 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] TaskGaps:[] Sleepers:[] Names:[]}," +
+			" the node received {ID:a Name:shop Subnets:[] VNI:4099 Port:0 MTU:0 Internal:false Encrypted:false Switch:0 Peers:[] Endpoints:[] VIPs:[] TaskGaps:[] Sleepers:[] Names:[]}",
 		"a address 10.0.1.3: the cluster state has 10.0.1.3 on n1, the node received 10.0.1.3 on n2",
 		"a address 10.0.1.4: the cluster state has 10.0.1.4 on n2, the node received nothing",
 		"a address 10.0.1.5: the cluster state has nothing, the node received 10.0.1.5 on n2",

@@ -39,6 +39,9 @@ type Overlay struct {
 	// TaskGaps are the addresses that a replica keeps from task to task, while connections to them wait. They are
 	// sorted. Nodes below [cluster.Level7] ignore them, and the gaps of VIPs.
 	TaskGaps []VIP `json:",omitempty"`
+	// Sleepers are the services that may sleep, and have a possible caller on the network. Nodes below
+	// [cluster.Level8] ignore them.
+	Sleepers []Sleeper `json:",omitempty"`
 	// Names are the network's DNS names, in lower case and sorted. Some hold for one stack; see [Name.Scope].
 	Names []Name `json:",omitempty"`
 }
@@ -72,14 +75,16 @@ type VIP struct {
 	Sticky bool `json:",omitempty"`
 	// Gap is set while new TCP connections wait, whether or not there are backends.
 	Gap gap.Gap `json:",omitzero"`
-	// IsOfTask marks an entry of [Overlay.TaskGaps]. Its connections are neither translated nor refused.
+	// IsOfTask marks a task's address, as in [Overlay.TaskGaps]. Its connections are neither translated nor refused.
 	IsOfTask bool `json:",omitempty"`
+	// IsWatched marks the address of a [Sleeper] in the rules of a caller, and IsHeld one to which connections wait.
+	IsWatched, IsHeld bool `json:"-"`
 }
 
 // Equal reports whether v and w are equal.
 func (v VIP) Equal(w VIP) bool {
 	return v.Addr == w.Addr && v.Sticky == w.Sticky && slices.Equal(v.Backends, w.Backends) &&
-		v.Gap == w.Gap && v.IsOfTask == w.IsOfTask
+		v.Gap == w.Gap && v.IsOfTask == w.IsOfTask && v.IsWatched == w.IsWatched && v.IsHeld == w.IsHeld
 }
 
 // Name is a DNS name on an overlay network.
@@ -109,10 +114,11 @@ func (o *Overlay) Equal(p *Overlay) bool {
 		reflect.DeepEqual(a, b)
 }
 
-// KeepsBackendsOf reports whether o has all of old's VIPs, with the same options and gaps, and at least the same
-// backends.
+// KeepsBackendsOf reports whether o has all of old's VIPs, with the same options, gaps and sleepers, and at least
+// the same backends.
 func (o *Overlay) KeepsBackendsOf(old *Overlay) bool {
-	if !slices.EqualFunc(o.TaskGaps, old.TaskGaps, VIP.Equal) {
+	hasSameSleepers := slices.EqualFunc(o.Sleepers, old.Sleepers, Sleeper.Equal)
+	if !hasSameSleepers || !slices.EqualFunc(o.TaskGaps, old.TaskGaps, VIP.Equal) {
 		return false
 	}
 
@@ -150,6 +156,7 @@ func (n Name) Equal(m Name) bool {
 //     container has that name.
 //   - A plain container's names resolve to the container.
 //   - For the tasks of a stack, the aliases of its own services come before those of others.
+//   - While a [Sleeper] has no running task, the tasks that wait for their start take the place of running ones.
 func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	d := derivation{nodes: map[string]peerState{}, networks: map[string]*overlayBuilder{}}
 	for _, n := range networks {
@@ -210,6 +217,7 @@ func DeriveOverlays(in Input, networks []*cluster.Network) []*Overlay {
 	for _, t := range slices.SortedFunc(slices.Values(in.Tasks), d.compareByAddressUse) {
 		d.addTask(t)
 	}
+	d.addSleepers(in)
 
 	for _, s := range slices.SortedFunc(slices.Values(in.Services), compareServices) {
 		for _, n := range s.Networks() {
@@ -274,6 +282,7 @@ type overlayBuilder struct {
 
 	takenVIPs map[netip.Addr]addressUse // the endpoints of tasks with TakesVIP
 	further   map[string][]netip.Addr   // by service ID: the backends above the first slot
+	sleeping  map[string][]netip.Addr   // by service ID: what names resolve to while no task runs; may be nil
 }
 
 func (d *derivation) addTask(t *cluster.Task) {
@@ -407,9 +416,14 @@ func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.Networ
 		running = slices.SortedFunc(slices.Values(ob.starting[s.ID]), netip.Addr.Compare)
 	}
 
+	tasks := running
+	if len(tasks) == 0 {
+		tasks = ob.sleeping[s.ID]
+	}
+
 	addrs := ob.addVIPs(s, running)
 	if addrs == nil {
-		addrs = running
+		addrs = tasks
 	} else if cluster.BehaviorOf(s.Spec.Labels).KeepsAddress {
 		addrs = withFixedAddress(addrs, cluster.FixedAddress(attachment), running)
 		ob.addFixedAddressGap(s, attachment)
@@ -417,12 +431,12 @@ func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.Networ
 
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(aliases), s.Spec.Name)))) {
 		ob.addName(n, n != s.Spec.Name, addrs...)
-		ob.addName("tasks."+n, true, running...)
+		ob.addName("tasks."+n, true, tasks...)
 	}
 
 	for _, alias := range aliases {
 		ob.byStack.add(s.Spec.Labels[cluster.LabelStack], alias, addrs...)
-		ob.byStack.add(s.Spec.Labels[cluster.LabelStack], "tasks."+alias, running...)
+		ob.byStack.add(s.Spec.Labels[cluster.LabelStack], "tasks."+alias, tasks...)
 	}
 }
 

@@ -42,6 +42,14 @@ func (h hostNetwork) BusyTasks() []string {
 	return nil
 }
 
+// Calls implements [agent.CallWatcher].
+func (h hostNetwork) Calls() <-chan string { return h.node.kernel.Calls() }
+
+// ScanCalls implements [agent.CallWatcher].
+func (h hostNetwork) ScanCalls(overlays []*network.Overlay) map[string]network.CallState {
+	return h.node.kernel.ScanCalls(overlays)
+}
+
 func isEdgeList(l network.PortList) bool {
 	return l.IsListener && slices.Contains(cluster.EdgePorts(), l.Port)
 }

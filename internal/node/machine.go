@@ -185,6 +185,7 @@ type LogStore interface {
 // Kernel manages the host's network state.
 type Kernel interface {
 	agent.Network
+	agent.CallWatcher
 	// Connections is described at [agent.Host].
 	Connections() (map[netip.Addr]uint64, error)
 	// DroppedPackets returns what the lists of ports have dropped.

@@ -31,6 +31,9 @@ type Network struct {
 	lastID   int             // counter for network and endpoint IDs
 	ports    ports.Allocator
 	failure  error
+
+	calls     []*Call
+	announced chan string // created lazily by announcements
 }
 
 type attachment struct {

@@ -459,6 +459,7 @@ func (set *sandboxSet) ensureOverlayEndpoint(sb *sandbox, ep *endpoint, ns *netn
 // applyVIPs programs the VIPs of sb's overlay networks into its namespace. The caller must hold sb.mu.
 func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 	var vips []network.VIP
+	var callees []network.Sleeper
 	// Without an overlay network there are no VIPs, so any that remain must go.
 	onOverlay := slices.ContainsFunc(sb.Endpoints, func(ep *endpoint) bool { return ep.net.IsOverlay() })
 	known := !onOverlay && len(sb.vips) > 0
@@ -471,6 +472,7 @@ func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 			seg.mu.Lock()
 			known = known || seg.overlay != nil
 			vips = append(vips, seg.vips...)
+			callees = append(callees, seg.overlay.ListCallees(ep.Addr)...)
 			seg.mu.Unlock()
 		}
 	}
@@ -478,7 +480,16 @@ func (set *sandboxSet) applyVIPs(sb *sandbox) error {
 	if !known { // after a restart, keep the existing rules until the first Apply
 		return nil
 	}
+	if len(callees) > 0 {
+		return set.applyVIPsOfCaller(sb, vips, callees)
+	}
 
+	sb.stopWatchingCalls()
+	return set.writeVIPs(sb, vips)
+}
+
+// writeVIPs sorts vips, and makes them those of sb's namespace. The caller must hold sb.mu.
+func (set *sandboxSet) writeVIPs(sb *sandbox, vips []network.VIP) error {
 	slices.SortFunc(vips, func(a, b network.VIP) int { return a.Addr.Compare(b.Addr) })
 	if sb.vipsApplied && slices.EqualFunc(sb.vips, vips, network.VIP.Equal) {
 		return nil

@@ -63,6 +63,9 @@ type sandbox struct {
 	dnsRedirected bool             // whether port 53 is redirected to dnsPorts
 	dnsFlowsStale bool             // whether conntrack may still send queries elsewhere
 	rulesBaseline ruleset.Baseline // detects foreign changes to our tables in the namespace
+
+	calls        *callWatch // nil unless the container may call a service that sleeps
+	watchAgainAt time.Time  // set after a failure to watch it
 }
 
 // sandboxSet holds all sandboxes of the host and the registry of its networks. It allocates addresses and host ports.
@@ -75,6 +78,7 @@ type sandboxSet struct {
 	segments *segmentSet
 	batcher  vipBatcher
 	failures failureSet
+	calls    chan string // see Kernel.Calls
 
 	filterWarning sync.Once // see warnOfMissingFilter
 
@@ -103,6 +107,7 @@ func loadSandboxes(
 		segments: segs,
 		batcher:  vipBatcher{due: make(chan struct{}, 1)},
 		failures: failureSet{log: cfg.Log, byKey: map[failureKey]failure{}},
+		calls:    make(chan string, maxPendingCalls),
 		byID:     map[string]*sandbox{},
 		networks: local.NewRegistry(cfg.HostID, cfg.BridgeName, time.Now(), subnets...),
 	}

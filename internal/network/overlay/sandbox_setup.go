@@ -28,6 +28,7 @@ func (set *sandboxSet) ensureSandbox(sb *sandbox) error {
 		}
 
 		sb.rulesBaseline.Invalidate()
+		sb.stopWatchingCalls()
 	}
 
 	ns, err := netns.Open(path)
@@ -444,6 +445,7 @@ func (set *sandboxSet) removeSandbox(sb *sandbox) error {
 	}
 
 	set.removeMeshNeighbors(sb)
+	sb.stopWatchingCalls()
 	set.removeDNS(sb) // its sockets would keep the namespace alive
 	defer set.dns.Flush()
 

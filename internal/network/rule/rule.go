@@ -135,6 +135,9 @@ func Reject(code uint8) Part {
 	return encode(&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: code})
 }
 
+// Log sends a copy of the packet to the socket that has bound an NFLOG group in the same namespace, if any.
+func Log(group uint16) Part { return encode(&expr.Log{Key: 1 << unix.NFTA_LOG_GROUP, Group: group}) }
+
 // SetMark sets the packet's mark.
 func SetMark(to Field) Part {
 	return All(to.load(first), encode(&expr.Meta{Key: expr.MetaKeyMARK, Register: first, SourceRegister: true}))

@@ -123,10 +123,11 @@ func matchSocket(line, protocol string, ip netip.Addr, port uint16) (inode strin
 
 // socket is a line of /proc/net/{tcp,udp}{,6}. addr is the local address.
 type socket struct {
-	addr  netip.Addr
-	port  uint16
-	state string
-	inode string
+	addr   netip.Addr
+	port   uint16
+	remote netip.Addr
+	state  string
+	inode  string
 }
 
 func parseSocket(line string) (s socket, ok bool) {
@@ -136,12 +137,14 @@ func parseSocket(line string) (s socket, ok bool) {
 	}
 
 	addr, num, _ := strings.Cut(f[1], ":")
+	remote, _, _ := strings.Cut(f[2], ":")
 	n, err := strconv.ParseUint(num, 16, 16)
 	return socket{
-		addr:  parseAddr(addr),
-		port:  uint16(n),
-		state: f[3],
-		inode: f[9],
+		addr:   parseAddr(addr),
+		port:   uint16(n),
+		remote: parseAddr(remote),
+		state:  f[3],
+		inode:  f[9],
 	}, err == nil
 }
 

@@ -124,6 +124,11 @@ func (w *writer) updateServices(old, vips []network.VIP) (stale []network.VIP) {
 		}
 	}
 
+	didWatch, watches := watchesCalls(old), watchesCalls(vips)
+	if watches && !didWatch {
+		w.addCallRules()
+	}
+
 	d.removed.queue(w.family, w.DeleteElements)
 	d.added.queue(w.family, w.AddElements)
 	w.DiscardElements(w.waiting(), d.removed.waiting)
@@ -135,17 +140,23 @@ func (w *writer) updateServices(old, vips []network.VIP) (stale []network.VIP) {
 		}
 	}
 
+	if didWatch && !watches {
+		w.deleteCallRules()
+	}
+
 	return d.stale
 }
 
 // elements holds some elements of each set.
-type elements struct{ idle, served, waiting, pickers, backends []rule.Element }
+type elements struct{ idle, served, waiting, pickers, backends, watched, held []rule.Element }
 
 func (e *elements) queue(f family, change func(rule.Set, []rule.Element)) {
 	change(f.backends(), e.backends)
 	change(f.pickers(), e.pickers)
 	change(f.served(), e.served)
 	change(f.idle(), e.idle)
+	change(f.watched(), e.watched)
+	change(f.held(), e.held)
 }
 
 // collect adds the elements that one state of a service has and another lacks, and returns the backends among them. The
@@ -159,11 +170,17 @@ func (e *elements) collect(v, other network.VIP) (backends []netip.Addr) {
 	if v.Gap.IsOpen() && v.Gap != other.Gap {
 		e.waiting = append(e.waiting, rule.Element{Key: key, Timeout: v.Gap.InternalLength})
 	}
+	if v.IsWatched && !other.IsWatched {
+		e.watched = append(e.watched, rule.Element{Key: key})
+	}
+	if v.IsHeld && !other.IsHeld {
+		e.held = append(e.held, rule.Element{Key: key})
+	}
 
 	if v.IsOfTask {
 		return nil
 	}
-	if other.IsOfTask { // it has no elements but that of its gap
+	if other.IsOfTask { // it has no elements but those above
 		other = network.VIP{}
 	}
 

@@ -4,7 +4,8 @@
 // A new connection of any protocol goes to a random backend, or to a fixed one if the service is sticky. An
 // established connection stays with its backend even after that is removed; a UDP flow moves with its next datagram.
 // [ResetConnections] ends the TCP connections to a backend that is gone.
-// If a service has no backends, connections are refused instead of timing out, except in a planned gap.
+// If a service has no backends, connections are refused instead of timing out, except in a planned gap, or while
+// it sleeps.
 //
 // The package owns the tables named shoal_vip, touches no others, and keeps no state in memory.
 package virtual
@@ -35,7 +36,7 @@ type family struct{ rule.Family }
 var families = []family{{rule.IPv4}, {rule.IPv6}}
 
 func (f family) table() ruleset.Table {
-	dynamicSets := []string{datagramsSet, contactedSet, waitingSet}
+	dynamicSets := []string{datagramsSet, contactedSet, waitingSet, calledSet}
 	return ruleset.Table{Family: f.Number, Name: tableName, DynamicSets: dynamicSets}
 }
 
