@@ -55,7 +55,7 @@ func checkSleepLabel(tx *store.Tx, s *cluster.Service) error {
 	if !cluster.MaySleep(&s.Spec) {
 		return nil
 	}
-	if obstacle := idle.FindOwnObstacle(tx.Snapshot, &s.Spec); obstacle != "" {
+	if obstacle := idle.FindOwnObstacle(&s.Spec); obstacle != "" {
 		return invalidArgument("invalid label %s: %s", cluster.LabelSleepAfter, obstacle)
 	}
 	return tx.RequireLevel(cluster.SleepFeature.Level, cluster.SleepFeature.Name)

@@ -25,7 +25,7 @@ func AddSleep(snap *store.Snapshot, p *cluster.Preview, services []swarm.Service
 		specs[spec.Name] = *spec
 	}
 
-	obstacle = idle.FindObstacle(snap, p.ID, specs)
+	obstacle = idle.FindObstacle(specs)
 	if obstacle != "" {
 		for _, spec := range services {
 			delete(spec.Labels, cluster.LabelSleepAfter)

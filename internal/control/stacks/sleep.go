@@ -118,7 +118,7 @@ func checkSleep(before, snap *store.Snapshot, sub *submission) error {
 		return nil
 	}
 
-	if obstacle := idle.FindObstacle(snap, sub.stack, specs); obstacle != "" {
+	if obstacle := idle.FindObstacle(specs); obstacle != "" {
 		return refusal("stack %s cannot have the label %s: %s", sub.stack, cluster.LabelSleepAfter, obstacle)
 	}
 

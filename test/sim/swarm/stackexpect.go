@@ -34,6 +34,7 @@ func listExpectations() map[string]verb {
 		"started":          (*stackUser).expectStarted,
 		"running":          (*stackUser).expectRunning,
 		"asleep":           (*stackUser).expectAsleep,
+		"sleeping":         (*stackUser).expectSleeping,
 		"nap":              (*stackUser).expectNap,
 		"response":         (*stackUser).expectResponse,
 		"maintenance-page": (*stackUser).expectMaintenancePage,

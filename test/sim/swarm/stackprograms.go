@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
 	enginefake "shoal.dev/shoal/internal/engine/fake"
+	networkfake "shoal.dev/shoal/internal/network/fake"
 )
 
 // This file has the programs in the application's containers: how they start, listen, connect, write and crash.
@@ -108,6 +109,7 @@ type appProcess struct {
 	oracle           *stackOracle
 	host             *host
 	engine           *enginefake.Engine
+	kernel           *networkfake.Network
 	id               string
 	pid              int
 	env              []string
@@ -146,6 +148,7 @@ func (o *stackOracle) followEvent(h *host, e *enginefake.Engine, event engine.Ev
 		oracle:       o,
 		host:         h,
 		engine:       e,
+		kernel:       e.Sandboxes.(*networkfake.Network),
 		id:           event.ID,
 		pid:          info.State.Pid,
 		env:          info.Config.Env,
@@ -167,6 +170,7 @@ func (o *stackOracle) followEvent(h *host, e *enginefake.Engine, event engine.Ev
 	if !c.endsByItself() {
 		p.openFiles()
 		go p.run()
+		p.startCalling()
 	}
 	o.checkStart(p)
 }
@@ -271,8 +275,10 @@ func (p *appProcess) listSockets() (sockets []netip.AddrPort) {
 }
 
 // connect opens a connection to one of the named services, and returns the process that has accepted it, or nil. As in
-// the kernel, it goes to a running task, and waits while the service has a gap.
+// the kernel, it goes to a running task, and waits while the service has a gap or sleeps.
 func (p *appProcess) connect(services ...string) *appProcess {
+	defer p.dial(services...)()
+
 	for ; p.isAlive(); time.Sleep(pageTime) {
 		snap := p.oracle.world.snapshot()
 		backend := p.oracle.findProcess(func(other *appProcess) bool {

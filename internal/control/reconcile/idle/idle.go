@@ -60,7 +60,7 @@ func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	var stack string
 	switch o := cmp.Or(e.New, e.Old).(type) {
 	case *cluster.Service:
-		stack = stackOf(o)
+		stack = findConcernedStack(o)
 	case *cluster.Task:
 		stack = o.Labels[cluster.LabelStack]
 	case *cluster.Stack:
@@ -152,6 +152,8 @@ type planBuilder struct {
 	// edges holds the nodes that may be serving requests, and dumped the volumes with a dump hook, by stack.
 	edges  []*cluster.Node
 	dumped map[string][]*cluster.Volume
+
+	callers callers
 }
 
 func newPlanBuilder(snap *store.Snapshot, env reconcile.Env) *planBuilder {
@@ -248,7 +250,7 @@ func (b *planBuilder) planSettling(s stack) {
 		b.setAwake(s, "it is needed")
 	case !state.IsForced && b.hasJustBeenUsed(s):
 		b.setAwake(s, "it has just been used")
-	case b.haveEdgesConfirmed(s):
+	case b.haveEdgesConfirmed(s) && b.haveCallersConfirmed(s):
 		b.change("stack "+s.name+" falls asleep", s.sleepers, func(svc *cluster.Service) {
 			svc.Sleep.Phase, svc.Sleep.Since = sleep.Asleep, b.env.Now
 			svc.Sleep.IsForced, svc.Sleep.Memory = false, b.measureMemory(svc)
@@ -256,7 +258,7 @@ func (b *planBuilder) planSettling(s stack) {
 	case b.env.Now.Before(deadline):
 		b.replanAt(deadline)
 	default:
-		b.setAwake(s, "an edge has not confirmed its sleep")
+		b.setAwake(s, "a node has not confirmed its sleep")
 	}
 }
 

@@ -220,11 +220,6 @@ func TestWhatKeepsAStackAwake(t *testing.T) {
 			plantest.Change(h.Swarm, cluster.SingletonID, func(e *cluster.Edge) { e.Enabled = false })
 		},
 		"no request could wake": editService("shop_web", func(s *cluster.Service) { delete(s.Spec.Labels, "shoal.http") }),
-		"shop_worker stays awake, and depends on shop_db": func(h *harness) {
-			h.Service("shop_worker", 0, func(s *cluster.Service) {
-				s.Spec.Labels = map[string]string{cluster.LabelStack: "shop", "shoal.depends-on": "db"}
-			})
-		},
 	} {
 		t.Run(reason, func(t *testing.T) {
 			h := newHarness(t, "shop")
@@ -236,23 +231,18 @@ func TestWhatKeepsAStackAwake(t *testing.T) {
 }
 
 func TestAServiceWithOtherClientsMustNotSleep(t *testing.T) {
-	h := newHarness(t)
-	shared := &cluster.Network{}
-	shared.ID, shared.Spec.Name = "id", "shared"
-	h.Put(shared)
-
 	for want, edit := range map[string]func(*swarm.ServiceSpec){
 		"publishes a port": func(s *swarm.ServiceSpec) {
 			s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 5432}}}
 		},
-		"is on network shared": func(s *swarm.ServiceSpec) {
-			s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "id"}}
+		"is on network host": func(s *swarm.ServiceSpec) {
+			s.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "host"}}
 		},
 	} {
 		var spec swarm.ServiceSpec
 		spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelSleepAfter: "1m"}
 		edit(&spec)
-		if got := idle.FindOwnObstacle(h.Store.Snapshot(), &spec); !strings.Contains(got, want) {
+		if got := idle.FindOwnObstacle(&spec); !strings.Contains(got, want) {
 			t.Errorf("got the obstacle %q, want %q", got, want)
 		}
 	}

@@ -21,12 +21,12 @@ const (
 
 // findCause returns why a stack that is settling or asleep must be awake, or "".
 func (b *planBuilder) findCause(s stack) sleep.Cause {
-	if cause := cmp.Or(b.findWork(s), b.findVisitor(s)); cause != "" {
+	if cause := cmp.Or(b.findWork(s), b.findVisitor(s), b.findCaller(s)); cause != "" {
 		return cause
 	}
 
 	// Without the edge no request could wake the stack, and an older edge would answer each with 503.
-	if b.snap.Edge() == nil || slices.ContainsFunc(b.edges, isTooOld) {
+	if s.hasRoute() && (b.snap.Edge() == nil || slices.ContainsFunc(b.edges, isTooOld)) {
 		return sleep.ForChange
 	}
 
@@ -62,7 +62,7 @@ func (b *planBuilder) findVisitor(s stack) sleep.Cause {
 
 // findWork returns the cause if the swarm is changing the stack, or running one of its jobs or one-off commands.
 func (b *planBuilder) findWork(s stack) sleep.Cause {
-	if b.isRollingOut(s) {
+	if b.isRollingOut(s) || b.hasWaitingDependent(s) {
 		return sleep.ForChange
 	}
 

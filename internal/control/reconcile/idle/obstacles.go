@@ -1,6 +1,7 @@
 package idle
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,87 +10,84 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// Only the edge can keep a request waiting and ask for a stack. So a service must not sleep if it has any other client.
+// The edge keeps a request waiting and asks for its stack, and a node does the same for a connection on an overlay
+// network. A service must not sleep if it has any other client.
 
 // FindOwnObstacle returns why a service with the label must not sleep, whatever the rest of its stack is like, or "".
-func FindOwnObstacle(snap *store.Snapshot, spec *swarm.ServiceSpec) string {
-	if !cluster.MaySleep(spec) {
-		return ""
-	}
-	if len(cluster.PortsOf(spec)) > 0 {
+func FindOwnObstacle(spec *swarm.ServiceSpec) string {
+	switch {
+	case !cluster.MaySleep(spec):
+	case len(cluster.PortsOf(spec)) > 0:
 		return fmt.Sprintf("service %s publishes a port, and a connection to a port cannot wake it: "+
 			"replace the port with a route (the label shoal.http)", spec.Name)
-	}
-
-	for _, attachment := range spec.TaskTemplate.Networks {
-		name := attachment.Target
-		network := findNetwork(snap, name)
-		if network != nil {
-			name = network.Spec.Name
-		}
-
-		// A network that does not exist yet is one that the deploy creates for the stack.
-		isForeign := network != nil && network.Spec.Labels[cluster.LabelStack] != spec.Labels[cluster.LabelStack]
-		if isForeign || name == "host" {
-			return fmt.Sprintf("service %s is on network %s, which is not its stack's, and a connection from there "+
-				"cannot wake it: remove it from that network", spec.Name, name)
-		}
+	case cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork):
+		return fmt.Sprintf("service %s is on network host, and a connection from there cannot wake it: "+
+			"remove it from that network", spec.Name)
 	}
 	return ""
 }
 
-func findNetwork(snap *store.Snapshot, ref string) *cluster.Network {
-	if network, ok := store.Get[*cluster.Network](snap, ref); ok {
-		return network
-	}
-	network, _ := snap.NetworkByName(ref)
-	return network
-}
-
 // FindObstacle returns why a stack with these specs, which are keyed by name, must not sleep, and what to do about it.
 // It returns "" if the stack may sleep, or if none of its services has the label.
-func FindObstacle(snap *store.Snapshot, stack string, specs map[string]swarm.ServiceSpec) string {
-	hasSleeper, hasRoute := false, false
+func FindObstacle(specs map[string]swarm.ServiceSpec) string {
+	hasSleeper, canWake := false, false
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
 		svc := &cluster.Service{Service: swarm.Service{Spec: specs[name]}}
-		if obstacle := FindOwnObstacle(snap, &svc.Spec); obstacle != "" {
+		if obstacle := FindOwnObstacle(&svc.Spec); obstacle != "" {
 			return obstacle
 		}
 
 		if cluster.MaySleep(&svc.Spec) {
-			hasSleeper, hasRoute = true, hasRoute || svc.WantsEdge()
-		} else if needed := findSleepingDependency(svc, specs); needed != "" {
-			return fmt.Sprintf("service %s stays awake, and depends on %s: give both the label %s, or neither",
-				name, needed, cluster.LabelSleepAfter)
+			hasSleeper, canWake = true, canWake || svc.WantsEdge()
+			continue
 		}
+		if cluster.IsJob(&svc.Spec) || isAwaited(name, specs) { // its run wakes the stack
+			continue
+		}
+
+		if awake, sleeper := findSharedNamespace(svc, specs); sleeper != "" {
+			return fmt.Sprintf("service %s stays awake, and shares a namespace with %s: "+
+				"give both the label %s, or neither", awake, sleeper, cluster.LabelSleepAfter)
+		}
+		canWake = canWake || findSleeper(specs, svc.DependsOn) != ""
 	}
 
-	switch {
-	case !hasSleeper:
-		return ""
-	case !hasRoute:
+	// A worker that nobody calls would sleep for ever.
+	if hasSleeper && !canWake {
 		return fmt.Sprintf("no service with the label %s has a route, so no request could wake the stack: "+
-			"give that label to the service with the route too, or add a route with the label shoal.http", cluster.LabelSleepAfter)
+			"give that label to the service with the route too, add a route with the label shoal.http, or name the "+
+			"service in the depends_on of a client that stays awake", cluster.LabelSleepAfter)
 	}
-	return findGuest(snap, stack, specs)
+	return ""
 }
 
-// findSleepingDependency names a service that may sleep, and that svc needs all the time. A job or a migration needs
-// none, since its run wakes the stack.
-func findSleepingDependency(svc *cluster.Service, specs map[string]swarm.ServiceSpec) string {
-	if cluster.IsJob(&svc.Spec) || isAwaited(svc.Spec.Name, specs) {
-		return ""
+// findSharedNamespace returns two services in one namespace, of which only the second may sleep, if svc needs that one.
+// No rule would see the connections to it. svc stays awake.
+func findSharedNamespace(svc *cluster.Service, specs map[string]swarm.ServiceSpec) (awake, sleeper string) {
+	prefix := stackOf(svc) + "_"
+	donors := cluster.Donors(&svc.Spec.TaskTemplate)
+	isDonor := func(name string) bool { return slices.Contains(donors, strings.TrimPrefix(name, prefix)) }
+	if donor := findSleeper(specs, isDonor); donor != "" {
+		return svc.Spec.Name, donor
 	}
 
-	donors := cluster.Donors(&svc.Spec.TaskTemplate)
+	sleeper = findSleeper(specs, func(name string) bool {
+		container := cmp.Or(specs[name].TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+		donor, exists := specs[prefix+container.Labels[cluster.LabelNetworkOf]]
+		awake = donor.Name
+		return exists && !cluster.MaySleep(&donor) && svc.DependsOn(name)
+	})
+	return awake, sleeper
+}
+
+// findSleeper returns the first name that matches among those of the services that may sleep, or "".
+func findSleeper(specs map[string]swarm.ServiceSpec, matches func(name string) bool) string {
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
-		sharesNamespace := slices.Contains(donors, strings.TrimPrefix(name, stackOf(svc)+"_"))
-		if cluster.MaySleep(new(specs[name])) && (svc.DependsOn(name) || sharesNamespace) {
+		if cluster.MaySleep(new(specs[name])) && matches(name) {
 			return name
 		}
 	}
@@ -109,43 +107,20 @@ func isAwaited(name string, specs map[string]swarm.ServiceSpec) bool {
 	return false
 }
 
-// findGuest returns the obstacle if a service of another stack is on a network with one that may sleep. It does not
-// name that service, which the reader may not see.
-func findGuest(snap *store.Snapshot, stack string, specs map[string]swarm.ServiceSpec) string {
-	networks := map[string]string{} // names by ID
-	for _, spec := range specs {
-		for _, attachment := range spec.TaskTemplate.Networks {
-			if network := findNetwork(snap, attachment.Target); network != nil && cluster.MaySleep(&spec) {
-				networks[network.ID] = network.Spec.Name
-			}
-		}
-	}
-
-	for other := range store.List[*cluster.Service](snap) {
-		for _, attachment := range other.Spec.TaskTemplate.Networks {
-			if name := networks[attachment.Target]; name != "" && stackOf(other) != stack {
-				return "a service of another stack is on network " + name + ", and its connections cannot wake " +
-					"this stack: remove it from that network"
-			}
-		}
-	}
-	return ""
-}
-
 // findLastingObstacle returns what keeps a deployed stack awake until a user changes something, or "".
 func (b *planBuilder) findLastingObstacle(s stack) string {
 	specs := map[string]swarm.ServiceSpec{}
 	for _, svc := range b.snap.StackServices(s.name) {
 		specs[svc.Spec.Name] = svc.Spec
 	}
-	if obstacle := FindObstacle(b.snap, s.name, specs); obstacle != "" {
+	if obstacle := cmp.Or(FindObstacle(specs), b.findUnwatchedCaller(s)); obstacle != "" {
 		return obstacle
 	}
 
 	switch i := slices.IndexFunc(b.edges, isTooOld); {
-	case len(b.edges) == 0:
+	case s.hasRoute() && len(b.edges) == 0:
 		return "no node runs the edge, which would wake it: run 'shoal edge enable'"
-	case i >= 0:
+	case s.hasRoute() && i >= 0:
 		return "the edge on " + b.edges[i].Description.Hostname + " is too old to wake it: upgrade that node"
 	case !b.snap.ManagersSupport(cluster.Level7):
 		return "a manager is too old to wake it: upgrade all managers"

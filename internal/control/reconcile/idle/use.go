@@ -68,6 +68,8 @@ func (b *planBuilder) findLastUse(s stack) lastUse {
 	}
 
 	for _, svc := range s.sleepers {
+		b.noteCalls(svc, note)
+
 		name := svc.Spec.Name
 		for _, n := range b.edgesOf(svc) {
 			report, at := b.reportOf(n.ID)
@@ -155,7 +157,7 @@ func (b *planBuilder) haveEdgesConfirmed(s stack) bool {
 func (b *planBuilder) isUsedDuringBackup(s stack) bool {
 	// A service without a state has been added or has failed to wake, and one without the label must not sleep again.
 	isChanged := func(svc *cluster.Service) bool { return svc.Sleep == nil || !cluster.MaySleep(&svc.Spec) }
-	if slices.ContainsFunc(s.sleepers, isChanged) || b.findWork(s) != "" {
+	if slices.ContainsFunc(s.sleepers, isChanged) || b.findWork(s) != "" || b.isCalledSince(s, s.state().WantedAt) {
 		return true
 	}
 
