@@ -181,23 +181,14 @@ func (sl sleepLab) takeNaps(count int, seed uint64) {
 		}
 		sl.check(visitors.Wait())
 	}
-	askToSleep := func() {
-		sl.waitFor(time.Minute, "the stack may sleep", func(context.Context) error {
-			status, got := sl.callAPI(1, http.MethodPost, shoalapi.PathStackSleep.For("shop"), "{}")
-			if status != http.StatusOK {
-				return errors.New(got)
-			}
-			return nil
-		})
-	}
 
 	for range count {
 		if rng.IntN(3) == 0 {
-			askToSleep()
+			sl.beginSleep()
 			visit()
 		}
 
-		askToSleep()
+		sl.beginSleep()
 		sl.waitAsleep("shop")
 		visit()
 	}

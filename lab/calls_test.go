@@ -1,0 +1,208 @@
+package lab_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/lab"
+)
+
+// calledShop has a site that stays awake, and three Redis servers that sleep: behind a VIP, behind round-robin DNS, and
+// with a volume, which gives it a lasting address in the mode "compose". The site's path names the server to ask. With
+// "?keep" the site leaves that connection open until the next request.
+const calledShop = `services:
+  site:
+    image: python:3.11
+    init: true
+    command:
+      - python3
+      - -c
+      - |
+        import socket
+        server = socket.create_server(("", 80))
+        while True:
+            client, _ = server.accept()
+            words = client.recv(9999).decode().split()
+            if words:
+                name, _, keep = words[1][1:].partition("?")
+                try:
+                    redis = socket.create_connection((name, 6379), 60)
+                    redis.sendall(b"PING\r\n")
+                    answer = b"200 OK\r\nConnection: close\r\n\r\n" + redis.recv(99)
+                    if not keep:
+                        redis.close()
+                except OSError as e:
+                    answer = b"500 Failed\r\nConnection: close\r\n\r\n" + str(e).encode()
+                client.sendall(b"HTTP/1.1 " + answer)
+            client.close()
+    deploy:
+      update_config: {monitor: 1s}
+      placement: {constraints: [node.hostname == node1]}
+      labels: {shoal.http: "http://site.example.test=80"}
+  admin:
+    image: hello:1
+    deploy:
+      update_config: {monitor: 1s}
+      labels: {shoal.http: "http://admin.example.test", shoal.sleep-after: 10s}
+  balanced: &redis
+    image: redis:7
+    command: --protected-mode no
+    deploy: &sleeps
+      update_config: {monitor: 1s}
+      placement: {constraints: [node.hostname == LAST_NODE]}
+      labels: {shoal.sleep-after: 10s}
+  direct:
+    <<: *redis
+    deploy: {<<: *sleeps, endpoint_mode: dnsrr}
+  lasting:
+    <<: *redis
+    volumes: ["data:/data"]
+volumes:
+  data:
+networks:
+  default: {attachable: true}
+`
+
+var redisNames = []string{"balanced", "direct", "lasting"}
+
+// ping asks the site to ask a Redis.
+func (sl sleepLab) ping(path string) error {
+	req, err := http.NewRequestWithContext(sl.t.Context(), http.MethodGet, "http://"+sl.Host(1).Addr+"/"+path, nil)
+	if err != nil {
+		return err
+	}
+	req.Host = "site.example.test"
+
+	resp, err := lab.HTTPClient(lab.ClientNamespace, 2*time.Minute).Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+
+	if page, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(page), "PONG") {
+		return fmt.Errorf("%s: got %d %q, %v; want PONG", path, resp.StatusCode, page, err)
+	}
+	return nil
+}
+
+func (sl sleepLab) waitSleepReason(want string) {
+	sl.t.Helper()
+	sl.waitFor(time.Minute, "the shop says: "+want, func(context.Context) error {
+		_, got := sl.callAPI(1, http.MethodGet, shoalapi.PathStackSleep.For("shop"), "")
+		if !strings.Contains(got, want) {
+			return errors.New(got)
+		}
+		return nil
+	})
+}
+
+// beginSleep lets the shop begin to fall asleep, as soon as all of its services are up.
+func (sl sleepLab) beginSleep() {
+	sl.t.Helper()
+	sl.waitFor(time.Minute, "the stack may sleep", func(context.Context) error {
+		status, got := sl.callAPI(1, http.MethodPost, shoalapi.PathStackSleep.For("shop"), "{}")
+		if status != http.StatusOK {
+			return errors.New(got)
+		}
+		return nil
+	})
+}
+
+// TestCallsWakeAStack has one node in the mode "compose", and two nodes in the mode "swarm".
+func TestCallsWakeAStack(t *testing.T) {
+	for i, command := range [][]string{{"deploy", "-p", "shop", "-f"}, {"stack", "deploy", "--wait", "shop", "-c"}} {
+		nodes := i + 1
+		t.Run(fmt.Sprint("nodes=", nodes), func(t *testing.T) {
+			sl := sleepLab{newTestLab(t, nodes)}
+			sl.needSoftware()
+			sl.createSwarm(nodes, 1)
+			sl.enableEdge(1)
+
+			file := sl.writeTempFile(strings.ReplaceAll(calledShop, "LAST_NODE", fmt.Sprint("node", nodes)))
+			deploy := func() { sl.shoal(1, append(command, file)...) }
+			deploy()
+			sl.waitFor(time.Minute, "the site answers", func(context.Context) error { return sl.ping("balanced") })
+
+			sl.checkCallsAreUse()
+			sl.checkCallsWake()
+			sl.checkGuests(nodes, deploy)
+		})
+	}
+}
+
+func (sl sleepLab) checkCallsAreUse() {
+	listTasks := func() string { return sl.shoal(1, "service", "ps", "--quiet", "shop_balanced") }
+	before, pace := listTasks(), time.Tick(2*time.Second)
+	for range 15 { // three times as long as the stack may be idle
+		<-pace
+		sl.check(sl.ping("balanced"))
+	}
+	if after := listTasks(); after != before {
+		sl.t.Errorf("Redis has slept under its client: got the tasks %q, want %q", after, before)
+	}
+	sl.waitSleepReason("shop_balanced has had a connection")
+
+	// The daemon must find a connection that is older than itself.
+	sl.check(sl.ping("direct?keep"))
+	sl.waitSleepReason("shop_direct has an open connection")
+	sl.check(sl.replaceDaemon(1, filepath.Join(sl.Root, "bin/shoald")))
+	sl.waitLeader(1, time.Minute)
+	sl.waitSleepReason("shop_direct has an open connection")
+
+	sl.check(sl.ping("direct"))
+	sl.waitAsleep("shop")
+}
+
+func (sl sleepLab) checkCallsWake() {
+	for _, name := range redisNames {
+		sl.beginSleep()
+		sl.waitAsleep("shop")
+
+		began := time.Now()
+		sl.check(sl.ping(name))
+		sl.t.Logf("a call has woken %s in %s", name, time.Since(began).Round(10*time.Millisecond))
+	}
+
+	// Each order of magnitude up to half a second is equally likely, and so is each step of falling asleep.
+	rng := rand.New(rand.NewPCG(1, 0))
+	for i := range readCount(sl.t, "SHOAL_NAPS", 4) * len(redisNames) {
+		sl.beginSleep()
+		<-time.After(time.Duration(rng.Int64N(int64(time.Millisecond << rng.IntN(10)))))
+		sl.check(sl.ping(redisNames[i%len(redisNames)]))
+	}
+}
+
+// checkGuests calls from a plain container and from another stack, on the node of the Redis servers.
+func (sl sleepLab) checkGuests(node int, deploy func()) {
+	wantPong := func(args ...string) {
+		sl.t.Helper()
+		sl.beginSleep()
+		sl.waitAsleep("shop")
+		if got := sl.shoal(node, args...); !strings.Contains(got, "PONG") {
+			sl.t.Errorf("shoal %s: got %q, want PONG", args[0], got)
+		}
+	}
+	wantPong("run", "--rm", "--network", "shop_default", "--entrypoint", "redis-cli", "redis:7", "-h", "direct", "ping")
+
+	sl.shoal(1, "deploy", "-p", "report", "-f", sl.writeTempFile(fmt.Sprintf(`services:
+  guest:
+    image: redis:7
+    deploy: {update_config: {monitor: 1s}, placement: {constraints: [node.hostname == node%d]}}
+networks:
+  default: {name: shop_default, external: true}
+`, node)))
+	guest := sl.shoal(node, "ps", "--quiet", "--filter", "name=report_guest")
+	wantPong("exec", guest, "redis-cli", "-h", "shop_lasting", "ping")
+
+	deploy()
+	sl.waitAsleep("shop")
+}
