@@ -10,7 +10,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/intent"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -41,10 +40,22 @@ func serviceDown(w *World, s *service) Verdict {
 	if w.hasGoneLive(s) {
 		v.Wait = 0
 	}
-	if s.Verdict.Health == shoalapi.HealthPending && s.Intent.Effects().Alerts == intent.AlertsFireIfLate {
-		v.Wait = max(v.Wait, s.StartTime)
-	}
+	v.Wait = max(v.Wait, w.findStartTime(s))
 	return v
+}
+
+// findStartTime returns how long a planned start of the service may take, or 0 if its tasks are missing for another
+// reason.
+func (w *World) findStartTime(s *service) time.Duration {
+	switch stack := w.snap.StackOf(s.Service); {
+	case s.Intent.Effects().Alerts != intent.AlertsFireIfLate, s.Intent.Reason.IsAboutSleep():
+		return 0
+	case s.StartTime == 0 && stack != nil && stack.IsRollingOut(): // a restore has removed the earlier tasks
+		return deployGrace
+	case s.IsStuck:
+		return 0
+	}
+	return s.StartTime
 }
 
 // hasGoneLive reports whether the deploy of the service's current spec has succeeded, so that it needs no more time to

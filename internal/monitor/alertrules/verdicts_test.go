@@ -122,6 +122,18 @@ func TestAPlannedStartGetsItsUsualTime(t *testing.T) {
 	f.expect("service-down: has 0 of 2 tasks: web.1 failed")
 }
 
+func TestAStartAfterARestoreGetsTheTimeOfADeploy(t *testing.T) {
+	f := newFixture(t)
+	f.web(func(s *cluster.Service) { s.Spec.Labels = map[string]string{cluster.LabelStack: "shop"} })
+	f.pass(time.Hour)
+	f.replaceTasks(swarm.TaskStateRunning, swarm.TaskStateStarting)
+	f.expect("service-down: has 0 of 2 tasks")
+
+	outcomes := []cluster.Outcome{{Number: 2, State: cluster.RevisionRolling}}
+	f.Put(&cluster.Stack{ID: "shop", Outcomes: outcomes, Rollout: &cluster.Rollout{}})
+	f.expect("service-down after 5m0s: has 0 of 2 tasks")
+}
+
 func TestErrorsAlertWhileAServiceIsFailing(t *testing.T) {
 	f := newRoutedFixture(t)
 	version := cluster.TemplateVersion(&newTask("", 1).Spec)

@@ -51,10 +51,10 @@ type Standing struct {
 
 // JudgeStanding returns the standing of a service.
 func JudgeStanding(snap Evidence, s *cluster.Service, now time.Time, p Patience) Standing {
-	return judgeStanding(snap, s, intent.Of(snap, s, now), now, p)
+	return judgeStandingWith(snap, s, intent.Of(snap, s, now), now, p)
 }
 
-func judgeStanding(snap Evidence, s *cluster.Service, in intent.Intent, now time.Time, p Patience) Standing {
+func judgeStandingWith(snap Evidence, s *cluster.Service, in intent.Intent, now time.Time, p Patience) Standing {
 	slots := listSlots(snap, s)
 	in, starts := settleSleep(snap, in, slots, now), newStartClock(slots, now)
 	st := Standing{Intent: in, Slots: slots, StartTime: starts.usual}

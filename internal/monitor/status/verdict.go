@@ -51,7 +51,7 @@ func Assess(snap Evidence, s *cluster.Service, now time.Time, signals Signals, p
 	}
 
 	a := assessor{snap: snap, service: s, now: now}
-	a.Standing, a.isJob = judgeStanding(snap, s, in, now, p), s.JobStatus != nil
+	a.Standing, a.isJob = judgeStandingWith(snap, s, in, now, p), s.JobStatus != nil
 	a.Verdict = shoalapi.Verdict{
 		ID:      s.ID,
 		Name:    s.Spec.Name,
