@@ -305,7 +305,7 @@ func TestStacksWaitForMemoryInOrder(t *testing.T) {
 
 	h.isAwaited["c"] = false
 	h.run(0)
-	h.wantState("c", shoalapi.Asleep, "")
+	h.wantState("c", shoalapi.UnableToWake, "")
 }
 
 func TestStacksTakeTurnsToStart(t *testing.T) {
