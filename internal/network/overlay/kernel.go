@@ -221,7 +221,7 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 			return err
 		}
 
-		return k.applyOverlays(ctx, false)
+		return k.applyOverlays(ctx, nil)
 	}
 
 	want := desiredMesh(d, k.ipv6, k.encryptErr)
@@ -230,7 +230,7 @@ func (k *Kernel) Apply(ctx context.Context, d network.Desired) error {
 		return err
 	}
 
-	return k.applyOverlays(ctx, false)
+	return k.applyOverlays(ctx, nil)
 }
 
 // Check reconciles the whole kernel with the desired state and returns the repairs it made. It also lists problems
@@ -366,7 +366,8 @@ func (k *Kernel) Down(ctx context.Context) error {
 // reconcile reads the whole state from the kernel and corrects every difference. The caller must hold k.mu.
 func (k *Kernel) reconcile(ctx context.Context) error { return k.reconcileSparing(ctx, 0) }
 
-// reconcileSparing is like reconcile, but does not read the entries of [manyPeers] again within peersInterval.
+// reconcileSparing is like reconcile, but does not read the entries of [manyPeers] again within peersInterval, and
+// skips the segments that are at rest.
 func (k *Kernel) reconcileSparing(ctx context.Context, peersInterval time.Duration) error {
 	k.changes = nil
 	k.sandboxes.failures.beginPass()
@@ -436,7 +437,8 @@ func (k *Kernel) ensureAll(ctx context.Context, peersInterval time.Duration) err
 		return err
 	}
 
-	return k.applyOverlays(ctx, true)
+	isThorough := peersInterval == 0 || len(k.changes) > 0 // damage to the host may have reached every tunnel
+	return k.applyOverlays(ctx, func(id string) bool { return isThorough || !k.isAtRest(id) })
 }
 
 // attributeChangesTo makes recordChange name the network id until done is called.

@@ -21,10 +21,10 @@ import (
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
-// applyOverlays applies the desired overlay networks and removes unused segments. If full is set, it compares with
-// the kernel instead of with the last applied state. It fails only if ctx is done; see [failureSet]. The caller must
-// hold k.mu.
-func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
+// applyOverlays applies the desired overlay networks and removes unused segments. It compares the networks for
+// which mustRead reports true with the kernel, and the others with the last applied state. mustRead may be nil. It
+// fails only if ctx is done; see [failureSet]. The caller must hold k.mu.
+func (k *Kernel) applyOverlays(ctx context.Context, mustRead func(id string) bool) error {
 	k.removePlainTunnels()
 
 	wanted := map[string]bool{}
@@ -34,7 +34,7 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 		}
 
 		wanted[o.ID] = true
-		k.attemptOverlay(o, full)
+		k.attemptOverlay(o, mustRead != nil && mustRead(o.ID))
 	}
 
 	for _, n := range k.sandboxes.overlayNetworks() {
@@ -46,6 +46,19 @@ func (k *Kernel) applyOverlays(ctx context.Context, full bool) error {
 
 	k.attempt(failureKey{}, "remove the WireGuard interface", k.removeUnusedEncryption)
 	return nil
+}
+
+// isAtRest reports whether a network's segment carries no traffic, as that of a sleeping stack, and has no work left.
+// A repair may skip it: the first repair after a container has joined comes as soon as for any other damage.
+func (k *Kernel) isAtRest(id string) bool {
+	seg := k.segments.get(id)
+	if seg == nil || k.sandboxes.failures.overlayErr(id) != nil || len(k.sandboxes.attachedTo(id)) > 0 {
+		return false
+	}
+
+	seg.mu.Lock()
+	defer seg.mu.Unlock()
+	return seg.neighbors != nil && len(seg.departed) == 0
 }
 
 // attemptOverlay applies one network and records the outcome. The caller must hold k.mu.
