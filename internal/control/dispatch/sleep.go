@@ -50,6 +50,9 @@ func listSleepers(snap *store.Snapshot, node string) []string {
 
 	onNode := map[string]bool{}
 	for t := range snap.TasksByNode(node) {
+		if onNode[t.ServiceID] {
+			continue
+		}
 		if svc, exists := store.Get[*cluster.Service](snap, t.ServiceID); exists && cluster.MaySleep(&svc.Spec) {
 			onNode[svc.ID] = true
 		}

@@ -46,12 +46,40 @@ func (s *Store) runShare(ctx context.Context) {
 	interval := min(max(time.Duration(s.limits.LiveBytes/floodRate)*time.Second, minShareInterval), idleInterval)
 
 	var warned time.Time
+	stopped := map[*ledger.Container]int64{}
 	for s.limits.LiveBytes > 0 && wait.Sleep(ctx, interval) == nil {
+		if s.estimateShared(stopped) <= s.limits.LiveBytes {
+			continue
+		}
+
+		clear(stopped)
 		if err := s.enforceShare(); err != nil && time.Since(warned) > sweepInterval {
 			warned = time.Now()
 			s.log.Warn("cannot keep the containers' logs within their share of the disk", "error", err)
 		}
 	}
+}
+
+// estimateShared returns at least the size of the logs that have no limit. It measures the log of a container that does
+// not run only once, and remembers its size in stopped. A container gets a new record when it starts.
+func (s *Store) estimateShared(stopped map[*ledger.Container]int64) (total int64) {
+	found := 0
+	for _, c := range s.containers() {
+		size, isKnown := stopped[c]
+		if !isKnown && logs.HasNoLimit(c.HostConfig.LogConfig) {
+			_, size = listRotated(c.LogPath())
+		}
+		if !c.Active() {
+			stopped[c] = size
+			found++
+		}
+		total += size
+	}
+
+	if len(stopped) > found { // some records are gone
+		clear(stopped)
+	}
+	return total
 }
 
 // enforceShare takes the oldest lines from the largest logs until all fit into the share.

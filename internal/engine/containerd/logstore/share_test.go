@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/container"
+
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
@@ -98,4 +100,23 @@ func TestALogWithoutRotationKeepsItsTail(t *testing.T) {
 	n.write(c, target, lines[6000:])
 	n.must(n.enforceShare())
 	n.wantTail("old", lines, 450, 500)
+}
+
+func TestALogIsMeasuredAgainOnceItsContainerStarts(t *testing.T) {
+	n, target := newSharingNode(t)
+	c, stopped := n.addTask("web"), map[*ledger.Container]int64{}
+	n.write(c, target, numbered("a", 10))
+	before := n.estimateShared(stopped)
+
+	started := *c
+	started.State.Status = container.StateRunning
+	n.live = []*ledger.Container{&started}
+	for range 2 {
+		n.write(&started, target, numbered("b", 10))
+		got := n.estimateShared(stopped)
+		if got <= before {
+			t.Errorf("got %d bytes, want more than %d", got, before)
+		}
+		before = got
+	}
 }

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"shoal.dev/shoal/internal/lib/logquery"
+	"shoal.dev/shoal/internal/engine/ledger"
 )
 
 const (
@@ -59,6 +59,8 @@ type upkeep struct {
 	*Store
 	live    map[string]*liveStatus // by the log's path
 	indexes map[string]indexEnd    // the indexes that have been checked, by name
+	// finished has the paths of the logs that need no more work, by the record of their container, which does not run.
+	finished map[*ledger.Container]string
 
 	sweptAt       time.Time
 	sweptArrivals int64
@@ -126,7 +128,7 @@ func (u *upkeep) round() (busy bool, err error) {
 // checkLive empties the spools of the logs that have changed, and returns the jobs that index these logs.
 func (u *upkeep) checkLive() (jobs []job, err error) {
 	live := map[string]*liveStatus{}
-	for _, l := range u.liveLogs(&logquery.Query{}) {
+	for _, l := range u.listUnfinished(live) {
 		status := cmp.Or(u.live[l.path], &liveStatus{})
 		live[l.path] = status
 
@@ -153,6 +155,33 @@ func (u *upkeep) checkLive() (jobs []job, err error) {
 
 	u.live = live
 	return jobs, err
+}
+
+// listUnfinished returns the live logs that may need work, and copies the status of the others into live. A node may
+// have hundreds of stopped containers, whose logs would otherwise all be looked at every few seconds.
+func (u *upkeep) listUnfinished(live map[string]*liveStatus) (unfinished []liveLog) {
+	finished := make(map[*ledger.Container]string, len(u.finished))
+	for _, c := range u.containers() {
+		if path, ok := u.finished[c]; ok {
+			finished[c], live[path] = path, u.live[path]
+			continue
+		}
+
+		l, ok := u.logOf(c)
+		if !ok {
+			continue
+		}
+		if status := u.live[l.path]; status != nil && !c.Active() && l.state().isNear(status.indexed) {
+			finished[c] = l.path
+		}
+		unfinished = append(unfinished, l)
+	}
+
+	u.finished = finished
+	for _, l := range u.access.list() {
+		unfinished = append(unfinished, l.liveLog)
+	}
+	return unfinished
 }
 
 // isNear reports whether a log has not been rotated since an earlier state, and has grown by little.
