@@ -81,6 +81,22 @@ func (s *Store) Describe(name string) (Info, error) {
 	return s.infoLocked(e), e.damage
 }
 
+// IsOnlyOfStopped reports whether containers refer to a volume, and none of them has it mounted.
+func (s *Store) IsOnlyOfStopped(name string) bool {
+	e, err := s.find(name)
+	if err != nil {
+		return false
+	}
+
+	s.mu.Lock()
+	hasUsers := len(e.users) > 0
+	s.mu.Unlock()
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return hasUsers && len(e.mountedBy) == 0
+}
+
 // Stamped returns the volumes that have a stamp, sorted by name.
 func (s *Store) Stamped() []Info {
 	s.mu.Lock()

@@ -116,10 +116,23 @@ func (a *assignment) run() {
 			}
 		}
 
+		mayRest := err == nil && backoff == checkInterval && a.isAtRest()
 		if wait.Sleep(ctx, backoff) != nil {
 			return
 		}
+
+		// A start checks the volume's disk itself, and ends the rest.
+		for rested := backoff; mayRest && rested < restInterval && a.isAtRest(); rested += checkInterval {
+			if wait.Sleep(ctx, checkInterval) != nil {
+				return
+			}
+		}
 	}
+}
+
+// isAtRest reports whether the volume stays here, and only containers that do not run have it, as in a sleeping stack.
+func (a *assignment) isAtRest() bool {
+	return a.home != nil && a.orders.Moving == nil && a.keeper.store.IsOnlyOfStopped(a.orders.Name)
 }
 
 // work does the lengthy part of the assignment, if it has one.

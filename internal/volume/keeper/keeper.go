@@ -28,7 +28,9 @@ const (
 	minBackoff = 20 * time.Millisecond
 	// checkInterval is how often a volume is compared with its record, and the longest backoff.
 	checkInterval = time.Second
-	callTimeout   = 10 * time.Second
+	// restInterval takes its place while only stopped containers have the volume.
+	restInterval = 10 * time.Second
+	callTimeout  = 10 * time.Second
 
 	labelTaskID = "com.docker.swarm.task.id"
 )
