@@ -265,6 +265,10 @@ const (
 	// regression: the goal is 15 MB, and bench/README.md has today's figure.
 	maxMemoryForSleepers = 40_000
 
+	metricsAddr = "127.0.0.1:9323"
+	// restWindow is how long allocations are counted. It spans several rounds of all frequent background work.
+	restWindow = 30 * time.Second
+
 	guestbookWithRoute = `services:
   web:
     ports: !reset []
@@ -279,6 +283,7 @@ func TestSleepingGuestbooks(t *testing.T) {
 	count := readCount(t, "SHOAL_GUESTBOOKS", 3)
 	sl := newSleepLab(t, lab.Options{Small: &lab.SmallServer{Disk: 12 << 30, Inodes: 500_000}})
 	sl.needSoftware()
+	sl.restartWith(1, "metrics-addr", metricsAddr)
 	sl.createSwarm(1, 1)
 	sl.enableEdge(1)
 	sl.shoal(1, "service", "create", "--quiet", "--name", "awake", "--http", "http://awake.example.test", "hello:1")
@@ -312,6 +317,7 @@ func TestSleepingGuestbooks(t *testing.T) {
 	if withAll := sl.measureOwnMemory("all guestbooks"); withAll-withOne > maxMemoryForSleepers {
 		t.Errorf("Shoal uses %d kB more for %d guestbooks, want at most %d", withAll-withOne, count, maxMemoryForSleepers)
 	}
+	t.Logf("the daemon allocates %.2f MB/s while %d guestbooks rest", sl.measureAllocations()/1e6, count)
 
 	for n := 1; n <= count; n++ {
 		sl.check(sl.checkPage(nameOf(n), "", "guest of "+nameOf(n)+"."))
@@ -339,6 +345,27 @@ func (sl sleepLab) measureOwnMemory(when string) (anonymous int) {
 		anonymous += kB
 	}
 	return anonymous
+}
+
+// measureAllocations returns how many bytes the daemon allocates in a second.
+func (sl sleepLab) measureAllocations() float64 {
+	read := func() (bytes float64) {
+		resp, err := lab.HTTPClient(sl.Host(1).Namespace, time.Minute).Get("http://" + metricsAddr + "/metrics")
+		sl.check(err)
+		defer resp.Body.Close()
+
+		page, err := io.ReadAll(resp.Body)
+		sl.check(err)
+
+		_, value, _ := strings.Cut(string(page), "\nshoal_daemon_allocated_bytes_total ")
+		_, err = fmt.Sscan(value, &bytes)
+		sl.check(err)
+		return bytes
+	}
+
+	before, begin := read(), time.Now()
+	<-time.After(restWindow)
+	return (read() - before) / time.Since(begin).Seconds()
 }
 
 // askForAll sends a request to each guestbook at once. Each gets its own page or 503, and the site that is awake

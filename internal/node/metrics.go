@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
@@ -156,6 +157,8 @@ func (n *localNode) listenMetrics() (serve func(context.Context) error, err erro
 type metricsSource struct{ node *localNode }
 
 func (s metricsSource) Node() usage.Counters { return s.node.machine.measure() }
+
+func (metricsSource) Allocated() float64 { return float64(heap.Allocated()) }
 
 func (s metricsSource) Tasks(ctx context.Context) []usage.TaskSample {
 	m := s.node.member.Load()

@@ -185,6 +185,9 @@ type usage struct {
 	live      uint64 // heap and stacks, as of the last collection
 }
 
+// Allocated returns how many bytes the process has allocated since it began.
+func Allocated() uint64 { return readUsage().allocated }
+
 func readUsage() usage {
 	s := []metrics.Sample{
 		{Name: "/gc/heap/allocs:bytes"},

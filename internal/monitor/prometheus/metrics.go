@@ -94,6 +94,7 @@ type collector struct {
 	task    map[usage.Counter]metric
 	node    map[usage.Counter]metric
 	build   metric
+	allocs  metric
 	cpu     metric
 	up      metric
 	desired metric
@@ -112,6 +113,7 @@ func newCollector(src Source, version string) *collector {
 		task:    taskMetrics(),
 		node:    nodeMetrics(),
 		build:   newMetric("build_info", "Always 1, with the daemon's version.", "version"),
+		allocs:  newMetric("daemon_allocated_bytes_total", "Memory that the daemon has allocated, also if freed since."),
 		cpu:     newMetric("node_cpu_seconds_total", "Time of all CPUs.", "mode"),
 		up:      newMetric("node_up", "Whether the leader considers the node ready.", "node", "node_id"),
 		desired: newMetric("service_tasks_desired", "Tasks that should run.", "stack", "service"),
@@ -133,6 +135,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	defer cancel()
 
 	c.build.send(out, 1, c.version)
+	c.allocs.send(out, c.source.Allocated())
 	node := c.source.Node()
 	for counter, m := range c.node {
 		m.send(out, node[counter])

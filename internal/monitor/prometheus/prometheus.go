@@ -34,6 +34,8 @@ const (
 // Source provides the current values. Its methods are called concurrently.
 type Source interface {
 	Node() usage.Counters
+	// Allocated returns how many bytes the daemon has allocated since its start.
+	Allocated() float64
 	Tasks(ctx context.Context) []usage.TaskSample
 	// Requests returns the counts of the node's edge, or nil.
 	Requests(ctx context.Context) *usage.EdgeCounts

@@ -24,6 +24,8 @@ func (oneTask) Requests(context.Context) *usage.EdgeCounts            { return n
 func (oneTask) Verdicts(context.Context) []shoalapi.Verdict           { return nil }
 func (oneTask) Swarm(context.Context) ([]swarm.Service, []swarm.Node) { return nil, nil }
 
+func (oneTask) Allocated() float64 { return 4096 }
+
 func (oneTask) Tasks(context.Context) []usage.TaskSample {
 	t := usage.TaskSample{Subject: usage.Subject{ID: "t", Service: "web", Stack: "a\"\n\xff"}}
 	t.Counters = usage.EmptyCounters()
@@ -51,6 +53,9 @@ shoal_alert_active{level="critical",rule="node-down",subject="node8",subject_id=
 # HELP shoal_build_info Always 1, with the daemon's version.
 # TYPE shoal_build_info gauge
 shoal_build_info{version="1.0"} 1
+# HELP shoal_daemon_allocated_bytes_total Memory that the daemon has allocated, also if freed since.
+# TYPE shoal_daemon_allocated_bytes_total counter
+shoal_daemon_allocated_bytes_total 4096
 # HELP shoal_task_cpu_seconds_total CPU time used.
 # TYPE shoal_task_cpu_seconds_total counter
 shoal_task_cpu_seconds_total{service="web",slot="0",stack="a\"\n�",task_id="t"} 1.5
