@@ -17,8 +17,12 @@ func (pl *placer) preferNodeWithFiles(t *cluster.Task, allowed []*candidate) []*
 		return allowed
 	}
 
+	// A program that crashes as it wakes would do so on any node, and must not lose its files for that.
+	isCrashingOnWaking := t.Resumes && t.Files.Failures > 0
+	isAvoided := pl.counts.failures[source.NodeID] >= maxFailures && !isCrashingOnWaking
+
 	only := onlyNode(allowed, source.NodeID)
-	if len(only) == 0 || pl.counts.failures[source.NodeID] >= maxFailures {
+	if len(only) == 0 || isAvoided {
 		return allowed
 	}
 

@@ -53,7 +53,11 @@ func (b *planBuilder) inheritIdentity(t *cluster.Task) {
 
 // resumeFrom gives t what previous would still have if it had stayed awake, in every compatibility mode. See ADR 141.
 func (b *planBuilder) resumeFrom(t, previous *cluster.Task) {
-	t.Files = b.filesAfter(previous)
+	// The files have worked until the sleep, so they are never given up for failures on waking. Those are more likely
+	// due to a database that is still starting, and the replica would have had no restart without the sleep.
+	t.Files = previous.Files
+	t.Files.From = findOwnerOfFiles(previous)
+	t.Files.Failures = b.filesAfter(previous).Failures
 	t.Resumes = t.Files.From != "" && b.snap.ManagersSupport(cluster.Level8)
 	t.Hostname = cmp.Or(defaultHostnameOf(previous), t.Hostname)
 }
@@ -61,13 +65,7 @@ func (b *planBuilder) resumeFrom(t, previous *cluster.Task) {
 // filesAfter returns the files for the task that follows previous, and has the same template.
 func (b *planBuilder) filesAfter(previous *cluster.Task) cluster.TaskFiles {
 	files := previous.Files
-
-	// If it is unknown whether previous has taken the files over, the node finds them through their last known owner.
-	mayHaveOwnFiles := files.From == "" && previous.NodeID != "" && !previous.IsProbe &&
-		previous.Status.State != swarm.TaskStateRejected
-	if previous.IsKnownToHaveRun() || mayHaveOwnFiles {
-		files.From = previous.ID
-	}
+	files.From = findOwnerOfFiles(previous)
 
 	hasCrashed := previous.Status.State == swarm.TaskStateFailed
 	hasQuit := previous.Status.State == swarm.TaskStateComplete && cluster.MustKeepRunning(&b.svc.Spec)
@@ -89,6 +87,17 @@ func (b *planBuilder) filesAfter(previous *cluster.Task) cluster.TaskFiles {
 		}
 	}
 	return files
+}
+
+// findOwnerOfFiles returns the ID of the task whose container has the files of previous, or "". If it is unknown whether
+// previous has taken the files over, the node finds them through their last known owner.
+func findOwnerOfFiles(previous *cluster.Task) string {
+	mayHaveOwnFiles := previous.Files.From == "" && previous.NodeID != "" && !previous.IsProbe &&
+		previous.Status.State != swarm.TaskStateRejected
+	if previous.IsKnownToHaveRun() || mayHaveOwnFiles {
+		return previous.ID
+	}
+	return previous.Files.From
 }
 
 // hasWorked reports whether the task has run until it was stopped, or at least for provenRunTime.

@@ -53,7 +53,7 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 	}
 
 	if cur.DesiredState == swarm.TaskStateReady {
-		if !b.renewSleepingTask(s) {
+		if !b.renewSleepingTask(s) && !b.returnToFiles(s) {
 			b.promoteTask(s)
 		}
 		return

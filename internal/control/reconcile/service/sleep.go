@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // A replica sleeps as a prepared task: one with the desired state ready, which has its node, addresses, reservations,
@@ -81,6 +82,32 @@ func (b *planBuilder) renewSleepingTask(s *slot) bool {
 	b.resumeFrom(t, last)
 	b.deferStart(t)
 	b.replaceTask(s, t, "its task would wake without what the replica had")
+	return true
+}
+
+// returnToFiles replaces a sleeping task that has left the node with its replica's files, once that node is back. It
+// reports whether it has. Otherwise a node's reboot would lose the files, although nobody had asked for the stack.
+func (b *planBuilder) returnToFiles(s *slot) bool {
+	cur := s.current
+	source, exists := store.Get[*cluster.Task](b.snap, cur.Files.From)
+	if !b.isAsleep() || !cur.Resumes || !exists || cur.NodeID == "" || cur.NodeID == source.NodeID {
+		return false
+	}
+	if homes.Follows(b.snap, cur) { // it has moved with its volumes
+		return false
+	}
+
+	// The scheduler may still refuse the node, so there is only one try for each change of the node.
+	n, exists := b.snap.Node(source.NodeID)
+	isBack := exists && n.UpdatedAt.After(cur.CreatedAt) && n.Status.State == swarm.NodeStateReady
+	if !isBack || n.Spec.Availability != swarm.NodeAvailabilityActive {
+		return false
+	}
+
+	t := b.newTask(s.slotID)
+	t.Attempt = cur.Attempt
+	b.deferStart(t)
+	b.replaceTask(s, t, "the node with its files is back")
 	return true
 }
 

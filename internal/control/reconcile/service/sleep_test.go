@@ -1,6 +1,7 @@
 package service_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -117,5 +118,52 @@ func TestATaskThatAnOlderVersionPreparedIsRenewed(t *testing.T) {
 
 		s.enter(phase)
 		s.wantResumed(string(phase), s.first)
+	}
+}
+
+func TestCrashesOnWakingNeverCostTheFiles(t *testing.T) {
+	s := newSleeper(t)
+	s.enter("")
+
+	for n := range 6 {
+		crashed := s.current().ID
+		s.run("b" + firstContainer)
+		s.end(crashed, swarm.TaskStateFailed, "")
+		s.wantResumed(fmt.Sprint("after crash ", n+1), crashed)
+		s.settle()
+	}
+}
+
+func TestASleeperReturnsToTheNodeWithItsFiles(t *testing.T) {
+	s := newSleeper(t)
+	s.Node("n2")
+	setState := func(state swarm.NodeState) {
+		s.Now = s.Now.Add(time.Minute)
+		plantest.Change(s.Swarm, "n1", func(n *cluster.Node) { n.Status.State = state })
+		s.settle()
+	}
+	placeElsewhere := func() string {
+		plantest.Change(s.Swarm, s.current().ID, func(t *cluster.Task) {
+			t.NodeID, t.Status.State = "n2", swarm.TaskStateReady
+		})
+		id := s.current().ID
+		s.settle()
+		return id
+	}
+
+	setState(swarm.NodeStateDown)
+	moved := placeElsewhere()
+	if got := s.current().ID; got != moved {
+		t.Errorf("while the node is down: got task %s, want %s", got, moved)
+	}
+
+	setState(swarm.NodeStateReady)
+	if got := s.current(); got.ID == moved || got.DesiredState != swarm.TaskStateReady {
+		t.Errorf("with the node back: got task %s that should be %s, want a new one that waits", got.ID, got.DesiredState)
+	}
+	s.wantResumed("with the node back", s.first)
+
+	if refused := placeElsewhere(); s.current().ID != refused {
+		t.Errorf("after the scheduler has refused the node: got task %s, want %s to stay", s.current().ID, refused)
 	}
 }
