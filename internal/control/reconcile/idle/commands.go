@@ -116,7 +116,8 @@ func (b *planBuilder) findWakeTrouble(s stack) string {
 	signals := status.Signals{LostVolumes: homes.DescribeLosses(b.snap, b.env.Now)}
 	for _, svc := range s.sleepers {
 		if v := status.Assess(b.snap, svc, b.env.Now, signals, status.ForPeople).Verdict; v.Problem == status.CannotWake {
-			return v.Cause
+			// A viewer may read this, so it leaves out the verdict's cause, which can quote a task's error.
+			return cmp.Or(v.Intent.Trouble, "service "+v.Name+" cannot start")
 		}
 	}
 	return ""

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -84,6 +86,42 @@ func findSharedNamespace(svc *cluster.Service, specs map[string]swarm.ServiceSpe
 	return awake, sleeper
 }
 
+// findSharedMount returns the obstacle if a service that stays awake mounts what a sleeper writes to, or "". It may be
+// calling the sleeper through a Unix socket there, which no rule would see. That is only a doubt, so it refuses no deploy.
+func findSharedMount(specs map[string]swarm.ServiceSpec) string {
+	for _, name := range slices.Sorted(maps.Keys(specs)) {
+		spec := specs[name]
+		if cluster.MaySleep(&spec) || cluster.IsJob(&spec) || isAwaited(name, specs) {
+			continue
+		}
+
+		sleeper := findSleeper(specs, func(other string) bool { return writesToMountOf(specs[other], spec) })
+		if sleeper != "" {
+			return fmt.Sprintf("service %s stays awake, and may call %s through a socket in a mount that they share: "+
+				"give both the label %s", name, sleeper, cluster.LabelSleepAfter)
+		}
+	}
+	return ""
+}
+
+func writesToMountOf(writer, other swarm.ServiceSpec) bool {
+	listMounts := func(spec swarm.ServiceSpec) []mount.Mount {
+		return cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
+	}
+
+	// One host path may lie within the other. The name of a volume has no slash, and so matches only itself.
+	isWithin := func(inner, outer string) bool { return strings.HasPrefix(path.Clean(inner)+"/", path.Clean(outer)+"/") }
+	for _, written := range listMounts(writer) {
+		overlaps := func(m mount.Mount) bool {
+			return m.Source != "" && (isWithin(m.Source, written.Source) || isWithin(written.Source, m.Source))
+		}
+		if !written.ReadOnly && written.Source != "" && slices.ContainsFunc(listMounts(other), overlaps) {
+			return true
+		}
+	}
+	return false
+}
+
 // findSleeper returns the first name that matches among those of the services that may sleep, or "".
 func findSleeper(specs map[string]swarm.ServiceSpec, matches func(name string) bool) string {
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
@@ -113,7 +151,7 @@ func (b *planBuilder) findLastingObstacle(s stack) string {
 	for _, svc := range b.snap.StackServices(s.name) {
 		specs[svc.Spec.Name] = svc.Spec
 	}
-	if obstacle := cmp.Or(FindObstacle(specs), b.findUnwatchedCaller(s)); obstacle != "" {
+	if obstacle := cmp.Or(FindObstacle(specs), findSharedMount(specs), b.findUnwatchedCaller(s)); obstacle != "" {
 		return obstacle
 	}
 
