@@ -279,7 +279,13 @@ func Summarize(verdicts []shoalapi.Verdict) shoalapi.Verdict {
 	if len(verdicts) == 0 {
 		return shoalapi.Verdict{}
 	}
-	return slices.MinFunc(verdicts, WorstFirst)
+
+	summary := slices.MinFunc(verdicts, WorstFirst)
+	runsTasks := func(v shoalapi.Verdict) bool { return v.Running > 0 && !v.Intent.Reason.IsAboutSleep() }
+	if summary.State == intent.Asleep.Effects().Word && slices.ContainsFunc(verdicts, runsTasks) {
+		summary.State = "partly " + summary.State
+	}
+	return summary
 }
 
 var (

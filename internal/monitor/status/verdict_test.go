@@ -231,3 +231,15 @@ func TestTheVerdictOnAStack(t *testing.T) {
 		}
 	}
 }
+
+func TestAStackWithAnAwakeServiceIsOnlyPartlyAsleep(t *testing.T) {
+	verdicts := []shoalapi.Verdict{{Health: shoalapi.HealthOK, State: "asleep"}, {Health: shoalapi.HealthOK, State: "done"}}
+	if got := status.Summarize(verdicts).State; got != "asleep" {
+		t.Errorf("beside a finished migration: got %q, want asleep", got)
+	}
+
+	verdicts = append(verdicts, shoalapi.Verdict{Health: shoalapi.HealthOK, State: "up", Running: 1})
+	if got := status.Summarize(verdicts).State; got != "partly asleep" {
+		t.Errorf("beside a running service: got %q, want partly asleep", got)
+	}
+}

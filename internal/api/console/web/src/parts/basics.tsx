@@ -198,7 +198,18 @@ const statesByTone = {
     "disk full",
   ],
   critical: ["critical", "down", "failing", "failed", "rejected", "orphaned"],
-  idle: ["stopped", "shutdown", "remove", "removed", "scheduled", "suspended", "drained", "paused", "asleep"],
+  idle: [
+    "stopped",
+    "shutdown",
+    "remove",
+    "removed",
+    "scheduled",
+    "suspended",
+    "drained",
+    "paused",
+    "asleep",
+    "partly asleep",
+  ],
 };
 
 export function toneOf(state: string): string {
