@@ -133,6 +133,8 @@ type Config struct {
 	Memory func() (free, total int64)
 	// CountOutsideData, if set, estimates the bytes that the container of process pid has exchanged with the outside.
 	CountOutsideData func(pid int) (sent, received int64, err error)
+	// ListProcesses, if set, returns the process pid and its descendants, oldest first.
+	ListProcesses func(pid int, signal string) []Process
 	// DiskFault, if set, returns why programs cannot write to the node's disk, or "".
 	DiskFault func() usage.DiskFault
 	// WentDown reports whether the machine is shutting down, or has been started since the given time. It may be nil.

@@ -203,18 +203,39 @@ func (r *runner) checkPlatform(ctx context.Context, info *container.InspectRespo
 		img.Os, img.Architecture, runtime.GOARCH)
 }
 
-// explainKill returns the finding for a task whose program was killed at the end of its grace period.
-func explainKill(t *cluster.Task, signal string) *cluster.Finding {
-	signal = cmp.Or(signal, "SIGTERM")
-	if init := t.Spec.ContainerSpec.Init; init != nil && *init {
+// explainKill returns the finding for a task with a program that was killed as the task stopped, or else nil.
+func explainKill(t *cluster.Task, o stopOutcome) *cluster.Finding {
+	hasTimedOut := o.hasUsedUpGrace && o.exitCode == exitCodeKilled
+
+	// A child with a handler has something to do before it exits, as Redis saves its data. A "sleep" has not.
+	var command, child Process
+	if len(o.processes) > 0 {
+		command = o.processes[0]
+		if i := slices.IndexFunc(o.processes[1:], func(p Process) bool { return p.HandlesSignal }); i >= 0 {
+			child = o.processes[1+i]
+		}
+	}
+
+	// A shell without a trap ignores the signal as process 1, and dies of it under an init. Either kills its children.
+	hasDiedOfSignal := o.exitCode > exitCodeSignaled && o.exitCode != exitCodeKilled
+	if child.HandlesSignal && !command.HandlesSignal && (hasTimedOut || hasDiedOfSignal) {
+		return newFinding(cluster.FindingKilled,
+			"%s did not pass %s on to %s, which was killed: put exec before the script's last command, or add a trap",
+			command.Name, o.signal, child.Name)
+	}
+
+	switch {
+	case !hasTimedOut:
+		return nil
+	case hasInit(t), child.HandlesSignal: // an init could only get that child killed sooner
 		return newFinding(cluster.FindingKilled,
 			"a task did not stop within %s of %s, and was killed: handle that signal, or set stop_grace_period",
-			t.StopGracePeriod(), signal)
+			t.StopGracePeriod(), o.signal)
 	}
 
 	// The kernel does not deliver a signal to process 1 unless that has a handler for it.
 	return newFinding(cluster.FindingKilled,
-		"a task ignored %s for %s, and was killed: set init: true to save that time", signal, t.StopGracePeriod())
+		"a task ignored %s for %s, and was killed: set init: true to save that time", o.signal, t.StopGracePeriod())
 }
 
 // newFinding returns a finding whose message is one printable line of bounded length.

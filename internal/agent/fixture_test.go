@@ -29,6 +29,7 @@ const pinnedImage = "hello:1@sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7
 // fixture is a swarm of one leader and one worker, "n1".
 type fixture struct {
 	diskFault func() usage.DiskFault
+	processes []agent.Process // of every container
 
 	agent *agent.Agent // the latest of startAgent
 
@@ -138,6 +139,8 @@ func (f *fixture) startAgent() (stop func()) {
 		Parallel:   4,
 		DiskFault:  f.diskFault,
 		WentDown:   func(time.Time) bool { return f.wentDown.Load() },
+
+		ListProcesses: func(int, string) []agent.Process { return f.processes },
 	})
 	f.agent = a
 	return runInBackground(f.t, a.Run)

@@ -1,10 +1,12 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -12,8 +14,11 @@ import (
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
-// exitCodeKilled is the exit code of a program that SIGKILL has ended.
-const exitCodeKilled = 128 + 9
+const (
+	// exitCodeSignaled plus a signal's number is the exit code of a program that the signal has ended.
+	exitCodeSignaled = 128
+	exitCodeKilled   = exitCodeSignaled + 9
+)
 
 // shutDown stops the task's container, if any, and reports the task as shut down unless it is already in a terminal
 // state. It returns false if ctx is done first.
@@ -32,6 +37,7 @@ func (r *runner) shutDown(ctx context.Context) bool {
 	if r.containerID != "" {
 		var grace *time.Duration
 		grace, hookFailure = r.runPreStop(ctx)
+		processes := r.listProcesses(ctx)
 		signaledAt := time.Now()
 		if ctx.Err() != nil || !r.stopContainer(ctx, grace) {
 			return false
@@ -41,9 +47,7 @@ func (r *runner) shutDown(ctx context.Context) bool {
 			c = &swarm.ContainerStatus{ContainerID: r.containerID, ExitCode: info.State.ExitCode}
 
 			hasUsedUpGrace := grace != nil && *grace > 0 && time.Since(signaledAt) >= *grace
-			if hasUsedUpGrace && c.ExitCode == exitCodeKilled && r.state() == swarm.TaskStateRunning {
-				r.reportKill(info.Config.StopSignal)
-			}
+			r.reportKill(stopOutcome{processes, stopSignalOf(info), c.ExitCode, hasUsedUpGrace})
 		}
 	}
 
@@ -55,10 +59,51 @@ func (r *runner) shutDown(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// reportKill notes that the task's program did not stop by itself, unless the task has a more telling finding.
-func (r *runner) reportKill(signal string) {
-	if r.currentDiagnosis().finding == nil {
-		r.reportFinding(explainKill(r.currentTask(), signal))
+// Process is a process in a container.
+type Process struct {
+	Name string
+	// HandlesSignal means that it has a handler for the container's stop signal.
+	HandlesSignal bool
+}
+
+// stopOutcome is how a container has answered its stop signal.
+type stopOutcome struct {
+	processes      []Process // as of just before the signal; see listProcesses
+	signal         string
+	exitCode       int
+	hasUsedUpGrace bool
+}
+
+// listProcesses returns the processes of a running task, or nil if they are unknown. The first is the task's command,
+// which alone gets the stop signal.
+func (r *runner) listProcesses(ctx context.Context) []Process {
+	if r.agent.cfg.ListProcesses == nil || r.state() != swarm.TaskStateRunning {
+		return nil
+	}
+
+	info, err := r.inspectContainer(ctx)
+	if err != nil || !info.State.Running {
+		return nil
+	}
+
+	processes := r.agent.cfg.ListProcesses(info.State.Pid, stopSignalOf(info))
+	if hasInit(r.currentTask()) && len(processes) > 0 {
+		return processes[1:]
+	}
+	return processes
+}
+
+func stopSignalOf(c *container.InspectResponse) string { return cmp.Or(c.Config.StopSignal, "SIGTERM") }
+
+func hasInit(t *cluster.Task) bool {
+	spec := t.Spec.ContainerSpec
+	return spec != nil && spec.Init != nil && *spec.Init
+}
+
+// reportKill notes if a program of the task did not stop by itself, unless the task has a more telling finding.
+func (r *runner) reportKill(o stopOutcome) {
+	if r.state() == swarm.TaskStateRunning && r.currentDiagnosis().finding == nil {
+		r.reportFinding(explainKill(r.currentTask(), o))
 	}
 }
 

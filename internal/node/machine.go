@@ -56,6 +56,8 @@ type Machine struct {
 	HasOutboundConnection func(pid int) (bool, error)
 	// CountOutsideData is for the same field of [agent.Config].
 	CountOutsideData func(pid int) (sent, received int64, err error)
+	// ListProcesses is for the same field of [agent.Config].
+	ListProcesses func(pid int, signal string) []agent.Process
 	// Accepts reports whether a TCP connection to a local container succeeds.
 	Accepts func(context.Context, netip.AddrPort) bool
 	// DockerPorts returns the listeners of a Docker daemon on the host.

@@ -278,6 +278,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 
 		UnsupportedLimits: n.machine.UnsupportedLimits,
 		CountOutsideData:  n.machine.CountOutsideData,
+		ListProcesses:     n.machine.ListProcesses,
 	})
 	m.agent.Store(a)
 	group.Go(func() error { return a.Run(ctx) })

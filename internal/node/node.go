@@ -361,6 +361,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 
 		HasOutboundConnection: sockets.HasOutboundConnection,
 		CountOutsideData:      sockets.CountOutsideData,
+		ListProcesses:         listProcesses,
 		TunnelTo:              kernel.TunnelTo,
 		Maintenance:           newMaintenanceCheck(),
 		Floating:              floating.Kernel{},

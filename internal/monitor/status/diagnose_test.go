@@ -281,6 +281,18 @@ func TestAKilledTaskIsReportedUntilTheServiceHasInit(t *testing.T) {
 	s.expect()
 }
 
+func TestAKilledTaskIsReportedUntilTheCommandChanges(t *testing.T) {
+	s := newSite(t)
+	s.change(deploySafely)
+	s.addTask(1, swarm.TaskStateShutdown, hasFinding(cluster.FindingKilled, "sh did not pass SIGTERM on"))
+	s.addTask(1, swarm.TaskStateRunning)
+	s.expect("killed: sh did not pass")
+
+	s.change(func(web *cluster.Service) { web.Spec.TaskTemplate.ContainerSpec.Args = []string{"exec redis-server"} })
+	s.addTask(1, swarm.TaskStateRunning)
+	s.expect()
+}
+
 func TestAnIdlePublishedPortShowsInTheStanding(t *testing.T) {
 	for socket, want := range map[string]bool{"0.0.0.0:80": false, "0.0.0.0:81": true} {
 		s := newSite(t)

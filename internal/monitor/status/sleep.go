@@ -78,7 +78,8 @@ func FindKill(s *cluster.Service, slots []Slot) *cluster.Task {
 		old := cmp.Or(t.Spec.ContainerSpec, &swarm.ContainerSpec{})
 		stopsAlike := reflect.DeepEqual(old.Init, spec.Init) && old.StopSignal == spec.StopSignal &&
 			reflect.DeepEqual(old.StopGracePeriod, spec.StopGracePeriod)
-		if stopsAlike {
+		startsAlike := slices.Equal(old.Command, spec.Command) && slices.Equal(old.Args, spec.Args)
+		if stopsAlike && startsAlike {
 			return t
 		}
 	}

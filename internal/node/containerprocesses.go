@@ -1,0 +1,74 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"shoal.dev/shoal/internal/agent"
+	"shoal.dev/shoal/internal/engine/ledger"
+)
+
+// maxListedProcesses limits the time that a stop spends on a container with very many processes.
+const maxListedProcesses = 32
+
+type containerProcess struct {
+	agent.Process
+	startedAt uint64 // in ticks since the boot
+}
+
+// listProcesses implements [agent.Config.ListProcesses]. It leaves out the processes that it cannot read.
+func listProcesses(pid int, signal string) (processes []agent.Process) {
+	number, err := ledger.ParseSignal(signal)
+	if err != nil {
+		return nil
+	}
+
+	var list []containerProcess
+	for queue := []string{strconv.Itoa(pid)}; len(queue) > 0 && len(list) < maxListedProcesses; queue = queue[1:] {
+		p, err := readProcess(queue[0], number)
+		if err != nil {
+			continue
+		}
+		list = append(list, p)
+
+		files, _ := filepath.Glob("/proc/" + queue[0] + "/task/*/children")
+		for _, file := range files {
+			children, _ := os.ReadFile(file) // the thread may have ended
+			queue = append(queue, strings.Fields(string(children))...)
+		}
+	}
+
+	slices.SortStableFunc(list, func(a, b containerProcess) int { return cmp.Compare(a.startedAt, b.startedAt) })
+	for _, p := range list {
+		processes = append(processes, p.Process)
+	}
+	return processes
+}
+
+// readProcess parses the file of proc_pid_stat(5).
+func readProcess(pid string, signal syscall.Signal) (p containerProcess, err error) {
+	data, err := os.ReadFile("/proc/" + pid + "/stat")
+	if err != nil {
+		return p, err
+	}
+
+	// The name may contain spaces and parentheses. The fields after it are counted from the third.
+	const startTimeField, sigCatchField = 22 - 3, 34 - 3
+	stat := string(data)
+	from, to := strings.IndexByte(stat, '('), strings.LastIndexByte(stat, ')')
+	fields := strings.Fields(stat[to+1:])
+	if from < 0 || to < from || len(fields) <= sigCatchField {
+		return p, fmt.Errorf("process %s has the malformed status %q", pid, stat)
+	}
+
+	var handled uint64
+	_, err = fmt.Sscan(fields[startTimeField]+" "+fields[sigCatchField], &p.startedAt, &handled)
+	p.Name, p.HandlesSignal = stat[from+1:to], handled&(1<<(signal-1)) != 0
+	return p, err
+}

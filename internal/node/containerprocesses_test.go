@@ -1,0 +1,36 @@
+package node
+
+import (
+	"bufio"
+	"os/exec"
+	"testing"
+)
+
+func TestListProcesses(t *testing.T) {
+	cmd := exec.Command("sh", "-c", `sh -c 'trap : TERM; echo ready; read line'; exit`)
+	stdin, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = cmd.Wait() }() // read fails at the end of its input
+	defer stdin.Close()
+
+	if _, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
+		t.Fatal(err)
+	}
+
+	got := listProcesses(cmd.Process.Pid, "SIGTERM")
+	if len(got) != 2 || got[1].Name != "sh" {
+		t.Fatalf("got %+v, want two shells", got)
+	}
+	if got[0].HandlesSignal || !got[1].HandlesSignal {
+		t.Errorf("got %+v, want a handler for SIGTERM only in the second", got)
+	}
+}
