@@ -162,6 +162,8 @@ func (a *Agent) selectTraffic(all map[string]sleep.Traffic) map[string]sleep.Tra
 
 // describeWork returns the use of the watched services that run here, or that a session waits for.
 func (a *Agent) describeWork(ctx context.Context) map[string]sleep.Work {
+	a.dropEndedExecs(ctx)
+
 	a.mu.Lock()
 	runners := slices.Collect(maps.Values(a.runners))
 	a.mu.Unlock()
@@ -185,9 +187,17 @@ func (a *Agent) describeWork(ctx context.Context) map[string]sleep.Work {
 		}
 
 		hasJustEnded := !use.sessionEndedAt.IsZero() && time.Since(use.sessionEndedAt) < sessionLinger
+		isOpen := use.sessions > 0 || len(use.execs) > 0
+
+		// Only by an idle time of zero can the leader tell an open session from one that has just ended.
+		idleFor := max(time.Since(use.busyAt), time.Nanosecond)
+		if isOpen {
+			idleFor = 0
+		}
+
 		work[service] = sleep.Work{
-			IdleFor:    time.Since(use.busyAt),
-			HasSession: use.sessions > 0 || len(use.execs) > 0 || hasJustEnded,
+			IdleFor:    idleFor,
+			HasSession: isOpen || hasJustEnded,
 			IsAwaited:  use.waitingSessions > 0,
 			Memory:     use.memory,
 			Output:     use.output.what,
@@ -224,6 +234,7 @@ func (a *Agent) OpenSession(ctx context.Context, labels map[string]string) (end 
 		a.use.edit(r.currentTask().ServiceID, func(u *serviceUse) {
 			u.sessions, u.sessionEndedAt, u.busyAt = max(u.sessions-1, 0), time.Now(), time.Now()
 		})
+		a.use.signal() // "stack sleep" may be waiting for this
 	}
 	a.use.signal()
 

@@ -103,7 +103,6 @@ func (a *Agent) measureTasks(ctx context.Context) error {
 		round := a.meter.finishRound(end, samples)
 		a.use.noteRound(round.Tasks, samples)
 		a.watchWorkers(roundCtx, round.Tasks)
-		a.dropEndedExecs(roundCtx)
 		select {
 		case a.meter.forAutoscale <- a.meter.selectAutoscaled(round.Tasks):
 		default:

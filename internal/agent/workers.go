@@ -159,6 +159,12 @@ func (a *Agent) dropEndedExecs(ctx context.Context) {
 		}
 	}
 	a.use.mu.Unlock()
+	if len(serviceByExec) == 0 {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // a heartbeat waits
+	defer cancel()
 
 	for id, service := range serviceByExec {
 		// The engine forgets an exec together with its container.
@@ -169,6 +175,7 @@ func (a *Agent) dropEndedExecs(ctx context.Context) {
 		a.use.edit(service, func(u *serviceUse) {
 			u.execs, u.busyAt = slices.DeleteFunc(u.execs, func(other string) bool { return other == id }), time.Now()
 		})
+		a.use.signal()
 	}
 }
 

@@ -23,7 +23,10 @@ func newSleepCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "sleep STACK",
 		Short: "Stop a stack's tasks until its next request",
 		Long: `Put a stack to sleep now, without waiting until it has been idle. That stops
-the services with the label shoal.sleep-after. The next request wakes them.`,
+the services with the label shoal.sleep-after. The next request wakes them.
+
+The command fails if an exec, a copy or a port forward is still open after ten
+seconds. It does not wait for a program's own work, such as a worker's job.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error { return putToSleep(cmd.Context(), dockerCLI, args[0]) },
 	})

@@ -250,13 +250,15 @@ func (b *planBuilder) planSettling(s stack) {
 		b.setAwake(s, "it is needed")
 	case !state.IsForced && b.hasJustBeenUsed(s):
 		b.setAwake(s, "it has just been used")
-	case b.haveEdgesConfirmed(s) && b.haveCallersConfirmed(s):
+	case b.haveEdgesConfirmed(s) && b.haveCallersConfirmed(s) && !b.hasOpenSession(s):
 		b.change("stack "+s.name+" falls asleep", s.sleepers, func(svc *cluster.Service) {
 			svc.Sleep.Phase, svc.Sleep.Since = sleep.Asleep, b.env.Now
 			svc.Sleep.IsForced, svc.Sleep.Memory = false, b.measureMemory(svc)
 		})
 	case b.env.Now.Before(deadline):
 		b.replanAt(deadline)
+	case b.hasOpenSession(s):
+		b.setAwake(s, "it has an open session")
 	default:
 		b.setAwake(s, "a node has not confirmed its sleep")
 	}

@@ -94,7 +94,7 @@ func (b *planBuilder) findLastUse(s stack) lastUse {
 			case !isReported:
 				note(0, time.Time{}, "the node of "+t.Name()+" has not reported on it")
 			case work.HasSession:
-				note(0, at, name+" has an exec or a port forward")
+				note(0, at, name+" has an exec, a copy or a port forward")
 			default:
 				note(work.IdleFor, at, name+" has been at work")
 			}
@@ -175,6 +175,13 @@ func (b *planBuilder) isUsedDuringBackup(s stack) bool {
 		}
 	}
 	return false
+}
+
+// hasOpenSession reports whether a sleep would cut off an exec, a copy or a port forward. One that has just ended does
+// not count, because scripts run "exec" and then "stack sleep". A node of 0.6.0 reports all sessions like ended ones.
+func (b *planBuilder) hasOpenSession(s stack) bool {
+	isOpen := func(w sleep.Work) bool { return w.HasSession && w.IdleFor == 0 }
+	return slices.ContainsFunc(s.sleepers, func(svc *cluster.Service) bool { return b.hasWork(svc, isOpen) })
 }
 
 // hasWork reports whether a node with a task of the service has reported something that matches.

@@ -163,6 +163,41 @@ func TestAWorkersOutputKeepsAStackAwakeForAMinute(t *testing.T) {
 	h.wantState("shop", shoalapi.Asleep, "")
 }
 
+func TestACommandToSleepWaitsOnlyForAnOpenSession(t *testing.T) {
+	h := newCurrentHarness(t, nil)
+	work := sleep.Work{HasSession: true}
+	h.edit = func(r *sleep.Report) { r.Work["shop_db"] = work }
+	putToSleep := func() {
+		changes, err := idle.PutToSleep(h.Store.Snapshot(), "shop", h, h.Now)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		_, err = h.Store.Update(t.Context(), func(tx *store.Tx) error {
+			for _, c := range changes {
+				tx.Write(c)
+			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.run(0)
+	}
+
+	h.run(time.Second)
+	putToSleep()
+	h.run(10 * time.Second)
+	h.wantState("shop", shoalapi.Awake, "shop_db has an exec")
+
+	// The report of a session's end may arrive after the command.
+	putToSleep()
+	h.wantState("shop", shoalapi.FallingAsleep, "")
+	work.IdleFor = time.Millisecond
+	h.run(0)
+	h.wantState("shop", shoalapi.Asleep, "")
+}
+
 func TestAJobHasAMinuteToShowItself(t *testing.T) {
 	h := newCurrentHarness(t, nil)
 	for _, name := range []string{"shop_web", "shop_db"} {
