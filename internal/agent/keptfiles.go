@@ -22,8 +22,13 @@ func (r *runner) filesSource() string {
 
 // moveOptions lets a task continue the log after a sleep. A task that has failed keeps its log, which tells why.
 func (r *runner) moveOptions() engine.MoveOptions {
+	return engine.MoveOptions{WithLog: r.followsSleep()}
+}
+
+// followsSleep reports whether the task continues a container that was stopped for a sleep, and not one that failed.
+func (r *runner) followsSleep() bool {
 	t := r.currentTask()
-	return engine.MoveOptions{WithLog: t.Resumes && t.Files.Failures == 0}
+	return t.Resumes && t.Files.Failures == 0
 }
 
 // findSleptContainer returns the container that the task resumes, or nil if there is none on this node.

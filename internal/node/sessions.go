@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"io"
 	"sync"
 
 	"github.com/moby/moby/api/types/container"
@@ -80,6 +81,94 @@ func (g taskGuard) Attach(ctx context.Context, name string, o engine.AttachOptio
 	defer end()
 
 	return g.Engine.Attach(ctx, name, o)
+}
+
+// withFiles calls use with the container that has the files of the named one, in a session; see
+// [agent.Agent.OpenFiles].
+func (g taskGuard) withFiles(ctx context.Context, name string, isWrite bool, use func(name string) error) error {
+	a, c := g.findTaskContainer(ctx, name)
+	if a == nil {
+		return use(name)
+	}
+
+	holder, end, err := a.OpenFiles(ctx, c, isWrite)
+	if err != nil {
+		return err
+	}
+	defer end()
+
+	if holder == c.ID || "/"+holder == c.Name {
+		holder = name // errors quote the name that the user has given
+	}
+	return use(holder)
+}
+
+// findTaskContainer returns the agent and the named container, or nil if that is no task's or the node has no agent.
+func (g taskGuard) findTaskContainer(ctx context.Context, name string) (*agent.Agent, *container.InspectResponse) {
+	m := g.member()
+	if m == nil {
+		return nil, nil
+	}
+
+	c, err := g.Inspect(ctx, name)
+	if err != nil || c.Config.Labels[labelTaskID] == "" {
+		return nil, nil // the caller's own call reports what is wrong with the container
+	}
+	return m.agent.Load(), c
+}
+
+func (g taskGuard) StatFile(ctx context.Context, name, path string) (stat container.PathStat, err error) {
+	err = g.withFiles(ctx, name, false, func(name string) (err error) {
+		stat, err = g.Engine.StatFile(ctx, name, path)
+		return err
+	})
+	return stat, err
+}
+
+func (g taskGuard) ReadFiles(
+	ctx context.Context,
+	name, path string,
+	open func(container.PathStat) (io.Writer, error),
+) error {
+	return g.withFiles(ctx, name, false, func(name string) error { return g.Engine.ReadFiles(ctx, name, path, open) })
+}
+
+func (g taskGuard) WriteFiles(ctx context.Context, name, path string, archive io.Reader, o engine.WriteOptions) error {
+	return g.withFiles(ctx, name, true, func(name string) error {
+		return g.Engine.WriteFiles(ctx, name, path, archive, o)
+	})
+}
+
+func (g taskGuard) Export(ctx context.Context, name string, w io.Writer) error {
+	return g.withFiles(ctx, name, false, func(name string) error { return g.Engine.Export(ctx, name, w) })
+}
+
+func (g taskGuard) Changes(ctx context.Context, name string) (changes []container.FilesystemChange, err error) {
+	err = g.withFiles(ctx, name, false, func(name string) (err error) {
+		changes, err = g.Engine.Changes(ctx, name)
+		return err
+	})
+	return changes, err
+}
+
+func (g taskGuard) Commit(ctx context.Context, name string, o engine.CommitOptions) (id string, err error) {
+	err = g.withFiles(ctx, name, false, func(name string) (err error) {
+		id, err = g.Engine.Commit(ctx, name, o)
+		return err
+	})
+	return id, err
+}
+
+// Logs reads the log of a sleeping replica from its stopped container. It opens no session, because a viewer may read
+// logs but must not wake a stack.
+func (g taskGuard) Logs(ctx context.Context, name string, o engine.LogOptions, each func(engine.LogLine) error) error {
+	if a, c := g.findTaskContainer(ctx, name); a != nil {
+		// A replica that has moved here, or whose stopped container was removed by force, has only its own log.
+		if holder, err := g.Inspect(ctx, a.FindLog(c)); err == nil {
+			name = holder.ID
+		}
+	}
+	return g.Engine.Logs(ctx, name, o, each)
 }
 
 // sessionConn is a forwarded connection, which counts as a session until it is closed.
