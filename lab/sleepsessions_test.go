@@ -48,7 +48,8 @@ func TestSleepCutsNothingOff(t *testing.T) {
 
 	putToSleep()
 	want("sh did not pass SIGTERM on to redis-server", "status", "app")
-	sl.shoal(1, "deploy", "-f", sl.writeTempFile(strings.Replace(scriptedCache, "redis-server", "exec redis-server", 1)))
+	withExec := strings.Replace(scriptedCache, "redis-server", "exec redis-server", 1)
+	sl.shoal(1, "deploy", "-f", sl.writeTempFile(withExec))
 	sl.shoal(1, "exec", "app_redis.1", "redis-cli", "set", "key", "saved")
 	putToSleep()
 	sl.waitFor(time.Minute, "the advice has ended the alert", func(context.Context) error {

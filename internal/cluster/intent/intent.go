@@ -53,8 +53,8 @@ type Intent struct {
 	Until time.Time `json:",omitzero"`
 	// Trouble says why the outage is no longer as planned, such as "node a is down". It is empty while all goes well.
 	Trouble string `json:",omitempty"`
-	// IsInMaintenance is set whatever the Reason is, since a stack in maintenance is still deployed, restored and put to
-	// sleep.
+	// IsInMaintenance is set whatever the Reason is, since a stack in maintenance is still deployed, restored and put
+	// to sleep.
 	IsInMaintenance bool `json:",omitempty"`
 }
 

@@ -193,7 +193,8 @@ func TestOf(t *testing.T) {
 		}
 
 		got := intent.Of(w, w.service, now.Add(tt.minutes*time.Minute))
-		if standby := got.Effects().Standby; got.Reason != tt.reason || got.Trouble != tt.trouble || standby != tt.standby {
+		standby := got.Effects().Standby
+		if got.Reason != tt.reason || got.Trouble != tt.trouble || standby != tt.standby {
 			t.Errorf("%s: got %s with the trouble %q, and the standby %s; want %s, %q and %s",
 				tt.name, got.Reason, got.Trouble, standby, tt.reason, tt.trouble, tt.standby)
 		}

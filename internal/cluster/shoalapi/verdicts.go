@@ -48,7 +48,8 @@ type Verdict struct {
 	Stack    string `json:",omitempty"`
 	// Intent is what the service should be doing, and why.
 	Intent intent.Intent
-	// Health is for programs. State is a word for people, such as "up", "asleep" or "down". Later versions may add words.
+	// Health is for programs. State is a word for people, such as "up", "asleep" or "down". Later versions may add
+	// words.
 	Health Health
 	State  string
 	// Problem continues the service's name, as in "has 0 of 2 tasks", and Cause says why, if that is known. Both are

@@ -230,7 +230,9 @@ func TestEndedTrialsAreForgotten(t *testing.T) {
 
 func TestAPlannedRebootStopsBothClocks(t *testing.T) {
 	w := newWorld(t)
-	w.Node("n3", func(n *cluster.Node) { n.Status.State, n.MaintenanceUntil = swarm.NodeStateDown, w.Now.Add(time.Hour) })
+	w.Node("n3", func(n *cluster.Node) {
+		n.Status.State, n.MaintenanceUntil = swarm.NodeStateDown, w.Now.Add(time.Hour)
+	})
 	replica := &cluster.Task{}
 	replica.ID, replica.ServiceID, replica.NodeID, replica.Slot = "waiting", "web", "n3", 2
 	replica.DesiredState, replica.Status.State = swarm.TaskStateRunning, swarm.TaskStateAssigned

@@ -44,7 +44,8 @@ func serviceErrors(w *World, s *service) Verdict {
 		return problem("%s", s.Verdict.Problem).because(s.Verdict.Cause + "; " + w.adviseOnErrors(s))
 	case isHigh && r.Errors() >= minErrors:
 		counts := fmt.Sprintf("%d of %d in %s", r.Errors(), r.Total(), formatSpan(sums.Span))
-		return problem("%s", status.DescribeErrorShare(r.Errors(), r.Total())).because(counts + "; " + w.adviseOnErrors(s))
+		return problem("%s", status.DescribeErrorShare(r.Errors(), r.Total())).
+			because(counts + "; " + w.adviseOnErrors(s))
 	case sums.Span < usage.ErrorWindow && (isHigh || r.Total() == 0), sums.Partial && r.Total() == 0:
 		return unknown() // the missing rounds or edges may have the errors
 	}

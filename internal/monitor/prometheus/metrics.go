@@ -113,7 +113,7 @@ func newCollector(src Source, version string) *collector {
 		task:    taskMetrics(),
 		node:    nodeMetrics(),
 		build:   newMetric("build_info", "Always 1, with the daemon's version.", "version"),
-		allocs:  newMetric("daemon_allocated_bytes_total", "Memory that the daemon has allocated, also if freed since."),
+		allocs:  newMetric("daemon_allocated_bytes_total", "Bytes that the daemon has allocated since its start."),
 		cpu:     newMetric("node_cpu_seconds_total", "Time of all CPUs.", "mode"),
 		up:      newMetric("node_up", "Whether the leader considers the node ready.", "node", "node_id"),
 		desired: newMetric("service_tasks_desired", "Tasks that should run.", "stack", "service"),

@@ -53,7 +53,7 @@ shoal_alert_active{level="critical",rule="node-down",subject="node8",subject_id=
 # HELP shoal_build_info Always 1, with the daemon's version.
 # TYPE shoal_build_info gauge
 shoal_build_info{version="1.0"} 1
-# HELP shoal_daemon_allocated_bytes_total Memory that the daemon has allocated, also if freed since.
+# HELP shoal_daemon_allocated_bytes_total Bytes that the daemon has allocated since its start.
 # TYPE shoal_daemon_allocated_bytes_total counter
 shoal_daemon_allocated_bytes_total 4096
 # HELP shoal_task_cpu_seconds_total CPU time used.

@@ -51,7 +51,8 @@ func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Findin
 	default:
 		for _, slot := range slots {
 			hasFailedToWake := in.Reason == intent.Waking && slot.hasJustFailed()
-			if !in.Reason.IsAboutSleep() || hasFailedToWake || (in.Reason == intent.Asleep && slot.isBlocked(snap, in)) {
+			if !in.Reason.IsAboutSleep() || hasFailedToWake ||
+				(in.Reason == intent.Asleep && slot.isBlocked(snap, in)) {
 				d.checkSlot(slot)
 			}
 		}

@@ -71,7 +71,8 @@ func judgeStandingWith(snap Evidence, s *cluster.Service, in intent.Intent, now 
 		}
 
 		running := slot.FindRunning(snap)
-		st.IsTooEarly = st.IsTooEarly || starts.hasEarlyFinding(slot[0]) || (running != nil && starts.hasYetToListen(running))
+		st.IsTooEarly = st.IsTooEarly || starts.hasEarlyFinding(slot[0]) ||
+			(running != nil && starts.hasYetToListen(running))
 
 		isStuck := false
 		switch {

@@ -182,7 +182,8 @@ func (a *assessor) setRestarting() {
 }
 
 func (a *assessor) setPaused() {
-	a.setProblem(shoalapi.HealthDegraded, shoalapi.StateUpdatePaused, RuleUpdateFailed, DescribePause(&a.service.Service))
+	a.setProblem(shoalapi.HealthDegraded, shoalapi.StateUpdatePaused, RuleUpdateFailed,
+		DescribePause(&a.service.Service))
 	a.Verdict.Cause = cmp.Or(a.Verdict.Cause, a.service.UpdateStatus.Message)
 }
 

@@ -207,7 +207,8 @@ func TestAKillAtFallingAsleepShowsThroughTheSleep(t *testing.T) {
 	s := newSingleSite(t)
 	s.fallAsleep(hasFinding(cluster.FindingKilled, "a task ignored SIGTERM"))
 	s.Now = s.Now.Add(24 * time.Hour)
-	s.expectPlainVerdict("degraded, asleep: was killed as it fell asleep, and may have lost data: a task ignored SIGTERM")
+	s.expectPlainVerdict(
+		"degraded, asleep: was killed as it fell asleep, and may have lost data: a task ignored SIGTERM")
 	s.expect("killed: a task ignored SIGTERM")
 	s.expectDown(false)
 }
@@ -233,7 +234,10 @@ func TestTheVerdictOnAStack(t *testing.T) {
 }
 
 func TestAStackWithAnAwakeServiceIsOnlyPartlyAsleep(t *testing.T) {
-	verdicts := []shoalapi.Verdict{{Health: shoalapi.HealthOK, State: "asleep"}, {Health: shoalapi.HealthOK, State: "done"}}
+	verdicts := []shoalapi.Verdict{
+		{Health: shoalapi.HealthOK, State: "asleep"},
+		{Health: shoalapi.HealthOK, State: "done"},
+	}
 	if got := status.Summarize(verdicts).State; got != "asleep" {
 		t.Errorf("beside a finished migration: got %q, want asleep", got)
 	}

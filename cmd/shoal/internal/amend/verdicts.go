@@ -60,7 +60,8 @@ func (c *Cli) addVerdicts(list *cobra.Command, mark tableMarker) {
 
 // describeMark returns what follows a count, or "" if the count and the mode say enough.
 func describeMark(v shoalapi.Verdict) string {
-	isUsual := slices.Contains([]intent.Reason{intent.Serving, intent.Replacing, intent.WaitingForHooks, intent.Stopped},
+	isUsual := slices.Contains(
+		[]intent.Reason{intent.Serving, intent.Replacing, intent.WaitingForHooks, intent.Stopped},
 		v.Intent.Reason)
 	isPlanned := !isUsual && v.State == v.Intent.Effects().Word
 	if v.Problem == "" && !isPlanned {

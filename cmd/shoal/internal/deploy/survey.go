@@ -287,7 +287,7 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	for _, f := range service.Findings {
 		repeatsHold := service.Steps.Held && f.Kind == cluster.FindingWaiting
 		repeatsReason := len(notes) > 0 && strings.HasSuffix(notes[0], f.Message)
-		if !repeatsHold && !repeatsReason && f.Kind != cluster.FindingKilled { // that one is past, or among the problems
+		if !repeatsHold && !repeatsReason && f.Kind != cluster.FindingKilled { // a kill is past, or among the problems
 			notes = append(notes, f.String())
 		}
 	}

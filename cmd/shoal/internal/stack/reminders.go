@@ -20,8 +20,8 @@ import (
 
 const maxRemindersSize = 1 << 20
 
-// printAdvice prints the maintenance that is due, and what the user could set up. That stays the same for months, and so
-// takes one line unless isInFull.
+// printAdvice prints the maintenance that is due, and what the user could set up. That stays the same for months, and
+// so takes one line unless isInFull.
 func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, survey *deploy.Survey, isInFull bool) {
 	out := dockerCLI.Out()
 	if survey.IsProtected {

@@ -90,7 +90,9 @@ func reportStatus(
 	return survey.Verdict()
 }
 
-func printStatus(ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *deploy.Survey, showsAdvice bool) error {
+func printStatus(
+	ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *deploy.Survey, showsAdvice bool,
+) error {
 	previews, _ := listPreviews(ctx, dockerCLI, stack) // an older daemon has none
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
 		printPreviews(dockerCLI.Out(), previews)

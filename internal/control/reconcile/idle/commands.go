@@ -115,7 +115,8 @@ func Describe(snap *store.Snapshot, name string, observed reconcile.Observed, no
 func (b *planBuilder) findWakeTrouble(s stack) string {
 	signals := status.Signals{LostVolumes: homes.DescribeLosses(b.snap, b.env.Now)}
 	for _, svc := range s.sleepers {
-		if v := status.Assess(b.snap, svc, b.env.Now, signals, status.ForPeople).Verdict; v.Problem == status.CannotWake {
+		v := status.Assess(b.snap, svc, b.env.Now, signals, status.ForPeople).Verdict
+		if v.Problem == status.CannotWake {
 			// A viewer may read this, so it leaves out the verdict's cause, which can quote a task's error.
 			return cmp.Or(v.Intent.Trouble, "service "+v.Name+" cannot start")
 		}

@@ -87,7 +87,8 @@ func findSharedNamespace(svc *cluster.Service, specs map[string]swarm.ServiceSpe
 }
 
 // findSharedMount returns the obstacle if a service that stays awake mounts what a sleeper writes to, or "". It may be
-// calling the sleeper through a Unix socket there, which no rule would see. That is only a doubt, so it refuses no deploy.
+// calling the sleeper through a Unix socket there, which no rule would see. That is only a doubt, so it refuses no
+// deploy.
 func findSharedMount(specs map[string]swarm.ServiceSpec) string {
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
 		spec := specs[name]
@@ -110,7 +111,9 @@ func writesToMountOf(writer, other swarm.ServiceSpec) bool {
 	}
 
 	// One host path may lie within the other. The name of a volume has no slash, and so matches only itself.
-	isWithin := func(inner, outer string) bool { return strings.HasPrefix(path.Clean(inner)+"/", path.Clean(outer)+"/") }
+	isWithin := func(inner, outer string) bool {
+		return strings.HasPrefix(path.Clean(inner)+"/", path.Clean(outer)+"/")
+	}
 	for _, written := range listMounts(writer) {
 		overlaps := func(m mount.Mount) bool {
 			return m.Source != "" && (isWithin(m.Source, written.Source) || isWithin(written.Source, m.Source))

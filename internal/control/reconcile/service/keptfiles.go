@@ -89,8 +89,8 @@ func (b *planBuilder) filesAfter(previous *cluster.Task) cluster.TaskFiles {
 	return files
 }
 
-// findOwnerOfFiles returns the ID of the task whose container has the files of previous, or "". If it is unknown whether
-// previous has taken the files over, the node finds them through their last known owner.
+// findOwnerOfFiles returns the ID of the task whose container has the files of previous, or "". If it is unknown
+// whether previous has taken the files over, the node finds them through their last known owner.
 func findOwnerOfFiles(previous *cluster.Task) string {
 	mayHaveOwnFiles := previous.Files.From == "" && previous.NodeID != "" && !previous.IsProbe &&
 		previous.Status.State != swarm.TaskStateRejected

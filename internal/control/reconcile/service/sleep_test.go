@@ -48,7 +48,8 @@ func (s sleeper) settle() {
 }
 
 func (s sleeper) current() *cluster.Task {
-	return plantest.Get[*cluster.Task](s.Swarm, plantest.Get[*cluster.Claim](s.Swarm, cluster.ClaimSlot("web", 1)).Owner)
+	claim := plantest.Get[*cluster.Claim](s.Swarm, cluster.ClaimSlot("web", 1))
+	return plantest.Get[*cluster.Task](s.Swarm, claim.Owner)
 }
 
 // enter sets the service's phase, or wakes it for good if that is empty.
@@ -159,7 +160,8 @@ func TestASleeperReturnsToTheNodeWithItsFiles(t *testing.T) {
 
 	setState(swarm.NodeStateReady)
 	if got := s.current(); got.ID == moved || got.DesiredState != swarm.TaskStateReady {
-		t.Errorf("with the node back: got task %s that should be %s, want a new one that waits", got.ID, got.DesiredState)
+		t.Errorf("with the node back: got task %s that should be %s, want a new one that waits",
+			got.ID, got.DesiredState)
 	}
 	s.wantResumed("with the node back", s.first)
 
