@@ -65,7 +65,7 @@ func wantApplied(t *testing.T, s *fakeServer, want ...wire.Input) {
 func testPatches(_ *testing.T, s *fakeServer, p *browser.Page) {
 	patch := `{"Problems": null, "Services": {"` + id(0) + `": {"Running": 1}, "` + id(1) + `": null}}`
 	s.update(func(st *state) { st.views["overview"] = json.RawMessage(patch) })
-	p.See("Nothing needs attention", "shop_api ok 1/3") // a node is still down
+	p.See("Nothing needs attention", "shop_api up 1/3") // a node is still down
 	p.SeeNo("shop_db")
 }
 
