@@ -78,7 +78,10 @@ type stackState struct {
 	liveBefore cluster.Outcome
 	// latestSpecs and lastLiveSpecs are what those have recorded.
 	latestSpecs, lastLiveSpecs stackFields
-	isCalm                     bool
+	// superseded has the specs of the revisions that another deploy has overtaken. They may have run between the
+	// moments at which the user looks.
+	superseded []stackFields
+	isCalm     bool
 }
 
 func (u *stackUser) readState() stackState {
@@ -92,6 +95,8 @@ func (u *stackUser) readState() stackState {
 			s.latest = o
 			if o.WasLive {
 				s.lastLive = o
+			} else if o.State == cluster.RevisionSuperseded {
+				s.superseded = append(s.superseded, readRevisionFields(snap, o))
 			}
 		}
 	}
@@ -279,7 +284,8 @@ func (u *stackUser) checkCommand(command stackCommand, before stackState) {
 		allowed := u.listAllowedValues(command, f, before, after)
 		c, isByHand := u.memory.byHand[f]
 		if command == byRollbackWithData && allowed != nil && (!isByHand || fates[command][c.kind] == isUndone) {
-			for _, earlier := range u.memory.earlierSpecs { // the data gets the specs with which it ran
+			// The data gets the specs with which it ran.
+			for _, earlier := range slices.Concat(u.memory.earlierSpecs, before.superseded) {
 				allowed = append(allowed, earlier[f])
 			}
 		}
