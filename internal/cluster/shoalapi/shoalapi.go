@@ -17,7 +17,7 @@ const (
 	// HeaderIfChanged, if "true", makes an update leave a service alone that has the spec already. A new login is
 	// still stored.
 	HeaderIfChanged = "Shoal-If-Changed"
-	// HeaderPlanned, if "true", says that a stack is meant to run without the service that the request removes.
+	// HeaderPlanned, if "true", means that a stack is meant to run without the service that the request removes.
 	HeaderPlanned = "Shoal-Planned"
 	// HeaderStale marks a response that a manager served from its own replica while the swarm had no leader. Its value
 	// is a warning for the user.

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// protocols says what the listener of a port on AWS's load balancer forwards.
+// protocols are those that the listener of a port on AWS's load balancer forwards.
 type protocols struct{ tcp, udp bool }
 
 // warnOfBalancerDelay names the ports that get a new target group on AWS. Their services are live minutes before the
