@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -37,6 +38,12 @@ func ReadNote(imageDir string) *datafile.SeedNote {
 		return nil
 	}
 	return &note
+}
+
+// IsSeeded reports whether the volume at dir has had a fill.
+func IsSeeded(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, recordName))
+	return err == nil
 }
 
 // nameSet holds paths in the volume, each of which stands for all below it too.

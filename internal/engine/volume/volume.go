@@ -498,7 +498,7 @@ func (s *Store) List(_ context.Context, f map[string][]string) ([]volume.Volume,
 		for k, values := range f {
 			n := 0
 			for _, v := range values {
-				ok, err := listFilters[k](e, len(e.users) > 0, v)
+				ok, err := listFilters[k](e, len(e.users) > 0 || s.isProjectFolder(e), v)
 				if err != nil {
 					return nil, err
 				}
@@ -543,7 +543,7 @@ func (s *Store) Prune(ctx context.Context, f map[string][]string) (*volume.Prune
 	for _, name := range slices.Sorted(maps.Keys(s.byName)) {
 		e := s.byName[name]
 		_, unnamed := e.Labels[labelAnonymous]
-		if len(e.users) > 0 || e.damage != nil || e.spared() || !all && !unnamed ||
+		if len(e.users) > 0 || e.damage != nil || e.spared() || (!all && !unnamed) || s.isProjectFolder(e) ||
 			slices.ContainsFunc(f["label"], func(v string) bool { return !ledger.MatchLabel(e.Labels, v) }) ||
 			slices.ContainsFunc(f["label!"], func(v string) bool { return ledger.MatchLabel(e.Labels, v) }) {
 			continue
