@@ -170,10 +170,10 @@ func TestHistories(t *testing.T) {
 			{"", "z=1 | !m", "m/p=1 z=1", "{[] [] [m/p]}"},
 		},
 		"an import leaves what containers have written, until the folder has had that": {
-			{"", "a=1 z=1 | data", "a=1 z=1", "{[] [] []}"},
-			{"a=w b=w", "a=2 b=2 z=2 | data", "a=w b=w z=2", "{[] [] [a b]}"},
-			{"", "a=w z=2 | data", "a=w b=w z=2", "{[] [] []}"},
-			{"", "a=3 z=2 | data", "a=3 b=w z=2", "{[a] [] []}"},
+			{"", "a=1 z.py=1 | data", "a=1 z.py=1", "{[] [] []}"},
+			{"a=w b=w", "a=2 b=2 z.py=2 | data", "a=w b=w z.py=2", "{[] [] [a b]}"},
+			{"", "a=w z.py=2 | data", "a=w b=w z.py=2", "{[] [] []}"},
+			{"", "a=3 z.py=2 | data", "a=3 b=w z.py=2", "{[a] [] []}"},
 		},
 		"an import leaves a database of several files whole, as of Redis": {
 			{"", "d/1.aof=1 d/list=1 z=1 | data", "d/1.aof=1 d/list=1 z=1", "{[] [] []}"},
@@ -195,6 +195,27 @@ func TestHistories(t *testing.T) {
 			{"", "1.aof=1 list=1 | data", "1.aof=1 list=1", "{[] [] []}"},
 			{"", "2.aof=2 list=2 | data", "1.aof=1 2.aof=2 list=2", "{[] [] [1.aof]}"},
 			{"2.aof=w", "1.aof=1 list=1 | data", "1.aof=1 2.aof=w list=2", "{[] [] [2.aof list]}"},
+		},
+		"or has no index with a fixed name, as with Lucene": {
+			{"", "i/_0.si=1 i/segments_9=1 z=1 | data", "i/_0.si=1 i/segments_9=1 z=1", "{[] [] []}"},
+			{"i/segments_9 i/segments_a=w", "i/_0.si=1 i/segments_b=2 z=2 | data",
+				"i/_0.si=1 i/segments_a=w z=2", "{[] [] [i/segments_b]}"},
+			{"", "i/_0.si=1 i/segments_c=3 z=2 | data", "i/_0.si=1 i/segments_a=w z=2", "{[] [] [i/segments_c]}"},
+		},
+		"or was created on both sides": {
+			{"", "app.py=1 | data", "app.py=1", "{[] [] []}"},
+			{"i/a=w i/lock=1", "app.py=2 i/b=2 i/lock=1 | data", "app.py=2 i/a=w i/lock=1", "{[] [] [i/b]}"},
+			{"", "app.py=2 i/c=3 i/lock=1 | data", "app.py=2 i/a=w i/lock=1", "{[] [] [i/c]}"},
+		},
+		"or is changed in place, until the user's folder has had the writes": {
+			{"", "keys=1 rows=1 | data", "keys=1 rows=1", "{[] [] []}"},
+			{"rows=w", "keys=2 rows=2 | data", "keys=1 rows=w", "{[] [] [keys rows]}"},
+			{"", "keys=3 rows=w | data", "keys=3 rows=w", "{[] [] []}"},
+		},
+		"code and settings without Git arrive beside any state": {
+			{"", "c/a.yml=1 run=1 src/a.js=1 state=1 | data", "c/a.yml=1 run=1 src/a.js=1 state=1", "{[] [] []}"},
+			{"c/id=w state=w", "c/a.yml=2 run=2 src/a.js=2 state=2 | data",
+				"c/a.yml=2 c/id=w run=2 src/a.js=2 state=w", "{[] [] [state]}"},
 		},
 		"code without Git arrives beside its database and its logs": {
 			{"", "1.log=1 a.db=1 code=1 | data", "1.log=1 a.db=1 code=1", "{[] [] []}"},

@@ -1,6 +1,10 @@
 package datafile
 
-import "path"
+import (
+	"path"
+	"slices"
+	"strings"
+)
 
 // SeedNoteName is the file at the top of a seed's image that holds its [SeedNote] as JSON. No container sees it, and it
 // is no part of the image's Source hash. Seeds from 0.6.0 and earlier have none.
@@ -21,4 +25,21 @@ type SeedNote struct {
 func IsSQLite(file string) bool {
 	extension := path.Ext(file)
 	return Matches(file) && (extension == ".db" || extension == ".sqlite" || extension == ".sqlite3")
+}
+
+// These two lists name what is safe to bring into a folder in use. A missing extension only makes a fill keep more.
+var (
+	codeExtensions = strings.Fields(`.py .js .mjs .ts .php .rb .pl .lua .go .rs .java .cs .ex .sh .html .css
+		.yaml .yml .toml .conf`)
+	documentExtensions = strings.Fields(`.jpg .jpeg .png .gif .webp .avif .svg .ico .mp3 .mp4 .webm .pdf .md .csv .log`)
+)
+
+// IsCode reports whether a path with slashes is named like source code or settings, which people write.
+func IsCode(file string) bool { return slices.Contains(codeExtensions, path.Ext(file)) }
+
+// StandsAlone reports whether a path with slashes is named like a file that needs no others beside it, apart from an
+// SQLite database's journal.
+func StandsAlone(file string) bool {
+	extension, _, _ := strings.Cut(strings.ToLower(path.Ext(file)), "-")
+	return IsSQLite("a"+extension) || slices.Contains(documentExtensions, extension)
 }

@@ -324,7 +324,7 @@ func (p *planner) readFilling(ctx context.Context, c *Choice, s origin) error {
 		c.Note += " once"
 	case !slices.Contains(p.stack.Volumes, s.volume):
 	case l.isData:
-		c.Note += "; files that you have edited replace those that no task has written, except databases in use; " +
+		c.Note += "; what tasks have written stays, and so does the rest of its folder if that may be a database; " +
 			"files that it lacks are not deleted"
 	default:
 		c.Note += "; files that you have edited replace the tasks', except databases in use"
