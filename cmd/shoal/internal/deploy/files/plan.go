@@ -126,10 +126,8 @@ func (p *planner) readOrigin(b compose.Bind) origin {
 	}
 
 	volume := volumeName(p.stack.Name, b.Source)
-	isMounted := false
 	for _, service := range slices.Sorted(maps.Keys(p.stack.Deployed)) {
 		for _, m := range p.stack.Deployed[service] {
-			isMounted = isMounted || m.Type == mount.TypeVolume && m.Source == volume
 			if isCopyOf(m, b.Source) && (s.deployedCopy.Type == "" || !m.ReadOnly) {
 				s.deployedCopy = m
 			}
@@ -137,7 +135,8 @@ func (p *planner) readOrigin(b compose.Bind) origin {
 	}
 
 	hasCopy := s.deployedCopy.Type != ""
-	hasVolume := isMounted || !hasCopy && slices.Contains(p.stack.Volumes, volume)
+	uses := p.findNameUses(b.Source)
+	hasVolume := uses.servesFolder || (!hasCopy && uses.mayBeLeft)
 	writes := func(other compose.Bind) bool { return other.Source == b.Source && !other.ReadOnly }
 	hasWriter := slices.ContainsFunc(p.stack.Binds, writes)
 
@@ -170,6 +169,10 @@ func (p *planner) choose(ctx context.Context, c *Choice) error {
 	case s.isFilled:
 		err = p.chooseFilled(ctx, c, s)
 	case s.volume != "":
+		if err := p.checkNamesake(c, s); err != nil {
+			return err
+		}
+
 		p.chooseVolume(c, s)
 		err = p.imitateFolder(ctx, c, s)
 	case s.deployedCopy.Type != "" && (s.kind == missing || isVacant && !b.ReadOnly):

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // writeProject creates files that hold their own names, and folders for names that end with a slash. If a name begins
@@ -140,6 +141,18 @@ func TestPlan(t *testing.T) {
 			s.Deployed, s.Volumes = map[string][]mount.Mount{"a": mounts}, strings.Fields(volumes)
 		}
 	}
+	namesake := mount.Mount{Type: mount.TypeVolume, Source: "shop_bind-x", Target: "/uploads"}
+	external := func(s *Stack) {
+		s.Containers = map[string]swarm.ContainerSpec{"a": {Mounts: []mount.Mount{namesake}}}
+	}
+	besideNamesake := func(volumes string, mounts ...mount.Mount) func(*Stack) {
+		return func(s *Stack) {
+			besideNamed(volumes, mounts...)(s)
+			external(s)
+			labels := map[string]string{cluster.LabelStack: s.Name}
+			s.Containers["a"].Mounts[0].VolumeOptions = &mount.VolumeOptions{Labels: labels}
+		}
+	}
 	filled := func(isSame bool) func(*Stack) {
 		return func(s *Stack) {
 			s.Deployed = map[string][]mount.Mount{
@@ -236,6 +249,19 @@ func TestPlan(t *testing.T) {
 			"a=volume rw shop_files:", "also a named volume"},
 		{"and outlasts its stack", "+f +a.db", ".", besideNamed("shop_files"),
 			"a=volume rw shop_files:", "also a named volume"},
+
+		{"a named volume is called bind-x", "", "x", besideNamesake(""), "rename that volume", ""},
+		{"and came first", "", "x", besideNamesake("shop_bind-x", namesake), "rename that volume", ""},
+		{"or second", "", "x", besideNamesake("shop_bind-x", volume), "rename that volume", ""},
+		{"or is external", "", "x", external, "a=volume rw shop_bind-x", ""},
+		{"both stay merged", "", "x", besideNamesake("shop_bind-x", volume, namesake),
+			"a=volume rw shop_bind-x", "also a named volume"},
+		{"even without their stack", "", "x", besideNamesake("shop_bind-x"),
+			"a=volume rw shop_bind-x", "also a named volume"},
+		{"a copy stays beside bind-x", "+x/f", "x", besideNamesake("shop_bind-x", namesake, copyOf("x", false)),
+			"a=image rw", ""},
+		{"and so does a seeded volume", "+x/f", "x", besideNamesake("shop_bind-x shop_files-x"),
+			"a=volume rw shop_files-x", ""},
 
 		{"a volume stays", "+x/f", "x", deployed(volume), "a=volume rw shop_bind-x", "./x is not copied"},
 		{"a volume outlasts its stack", "+x/f", "x", leftBehind, "a=volume rw shop_bind-x", "./x is not copied"},
