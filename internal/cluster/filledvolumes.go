@@ -45,3 +45,9 @@ func IsFromFolder(stack string, m mount.Mount) bool {
 	}
 	return FilledFrom(m) != "" || m.Type == mount.TypeVolume && strings.HasPrefix(m.Source, stack+"_bind-")
 }
+
+// IsNamedLikeFolder reports whether a volume has a name that a deploy of the stack gives to a relative bind.
+func IsNamedLikeFolder(stack, volume string) bool {
+	hasPrefix := func(prefix string) bool { return strings.HasPrefix(volume, stack+prefix) }
+	return volume == stack+"_files" || slices.ContainsFunc([]string{"_bind-", "_files-", "_files.seeded"}, hasPrefix)
+}

@@ -31,7 +31,12 @@ func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs
 	}
 
 	for v := range store.List[*cluster.Volume](snap) {
-		if len(v.Checkpoints) > 0 && slices.Contains(v.Owners, cluster.StackOwner(name)) {
+		if !slices.Contains(v.Owners, cluster.StackOwner(name)) {
+			continue
+		}
+
+		stack.Volumes = append(stack.Volumes, v)
+		if len(v.Checkpoints) > 0 {
 			stack.Checkpointed = append(stack.Checkpointed, v.Name)
 		}
 	}

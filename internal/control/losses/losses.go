@@ -43,6 +43,8 @@ type Stack struct {
 	Stored []cluster.Variable
 	// Checkpointed names the volumes that have checkpoints, in order. Only those before a change matter.
 	Checkpointed []string
+	// Volumes lists its volumes, which outlast their services. Only those before a change matter.
+	Volumes []*cluster.Volume
 	// Neighbors lists the swarm's other services. Only those after a change matter.
 	Neighbors []Neighbor
 }
@@ -62,6 +64,7 @@ type Inventory struct {
 	isFromGit    bool
 	stored       []cluster.Variable
 	checkpointed []string
+	volumes      []*cluster.Volume
 	dropped      []string
 	// expected holds the removed services that are still in the files. They have only a name and a part of a spec.
 	expected []*service
@@ -101,6 +104,7 @@ type Loss struct {
 func Derive(stack Stack) *Inventory {
 	has := &Inventory{inputs: stack.Inputs, stored: stack.Stored, checkpointed: stack.Checkpointed}
 	has.isFromGit, has.dropped, has.rawNeighbors = stack.IsFromGit, stack.Dropped, stack.Neighbors
+	has.volumes = stack.Volumes
 	has.doors = doors.List(nil, stack.Specs).WithFormer(stack.Former).WithDropped(stack.Dropped)
 	for _, name := range sortedKeys(stack.Specs) {
 		spec := new(stack.Specs[name])
@@ -145,6 +149,7 @@ func Compare(before, after *Inventory) []Loss {
 		compareInputs(before, after),
 		findEmptiedValues(before, after),
 		compareData(before, after),
+		findAbandonedFolders(before, after),
 		findSecondWriters(before, after),
 		findDeletedCheckpoints(before, after),
 		compareCredentials(before, after),

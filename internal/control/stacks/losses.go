@@ -91,6 +91,9 @@ func (d draft) checkLosses(
 	has.IsFromGit, has.Dropped = sub.Commit != nil, sub.listDropped(before)
 	had.Stored = before.VariablesForDeploy(sub.stack).Variables
 	has.Stored = d.snapshot().VariablesForDeploy(sub.stack).Variables
+	if d.snapshot().Preview(sub.stack) != nil { // its volumes are copies, which name services that have yet to run
+		had.Volumes = nil
+	}
 	if !stack.IsProtected { // whoever removes a variable may not know that the file has a default for it
 		had.Inputs = sub.withoutRemovedVariables(had.Inputs)
 	}

@@ -3,6 +3,10 @@ package stacks_test
 import (
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -127,4 +131,49 @@ func TestDeletingCheckpointsIsALoss(t *testing.T) {
 		r.submitAll(withLabel("1h"))
 		r.submitAll(withLabel("0")) // there is nothing left to lose
 	})
+}
+
+func TestNewPathsAreRefusedAfterTheStackWasRemoved(t *testing.T) {
+	for _, c := range []struct {
+		name, service, volumes string
+		want                   shoalapi.LossVerdict
+	}{
+		{"the same path", "db", "s_bind-data", ""},
+		{"a further path", "db", "s_bind-data s_bind-logs", ""},
+		{"a named volume", "db", "s_data", ""},
+		{"another name", "pg", "s_bind-data", ""},
+		{"another path", "db", "s_bind-var.data", shoalapi.LossRefused},
+		{"another name and path", "pg", "s_bind-var.data", shoalapi.LossWarns},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				for i, name := range []string{"s_bind-abandoned", "s_bind-data"} {
+					r.Put(&cluster.Volume{
+						ID:     name,
+						Name:   name,
+						Owners: []string{cluster.StackOwner("s")},
+						Users:  []cluster.VolumeUser{{Service: "s_db", Slot: 1, At: time.Unix(int64(i+1), 0)}},
+					})
+				}
+
+				s := stackOf(part(c.service, 1, func(spec *swarm.ServiceSpec) {
+					container := spec.TaskTemplate.ContainerSpec
+					for name := range strings.FieldsSeq(c.volumes) {
+						m := mount.Mount{Type: mount.TypeVolume, Source: name, Target: "/" + name}
+						container.Mounts = append(container.Mounts, m)
+					}
+				}))
+				if c.want == shoalapi.LossRefused {
+					r.wantRefusal(r.Context(), s, "add --allow new-paths")
+					s.Allow = []string{shoalapi.AllowNewPaths}
+				}
+
+				got := r.submitAll(s).Losses
+				namesData := len(got) == 1 && strings.Contains(got[0].Text, "s_bind-data")
+				if (c.want == "" && len(got) > 0) || (c.want != "" && !namesData) {
+					r.Errorf("got the losses %+v, want the verdict %q", got, c.want)
+				}
+			})
+		})
+	}
 }
