@@ -38,7 +38,10 @@ func (u *stackUser) checkRelease(v verdict) {
 	}
 
 	// Data can have run with what a failed revision has left of itself. A restore brings that back, and says so.
-	isMixed := !now.isWhole() && !u.mayLackRelease(v.after) && strings.Contains(v.output, "which come back too")
+	// A change of a variable keeps it, with a warning.
+	hasSaidSo := strings.Contains(v.output, "which come back too") ||
+		strings.Contains(v.output, "keeps the code of a failed revision")
+	isMixed := !now.isWhole() && !u.mayLackRelease(v.after) && hasSaidSo
 	if isMixed || strings.Contains(v.output, "The code of a failed revision ran with this data") {
 		u.memory.hasUnknownChanges = true
 	}
