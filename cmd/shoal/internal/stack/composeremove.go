@@ -136,9 +136,8 @@ func (p *project) removeStack(cmd *cobra.Command) error {
 	}
 
 	ctx = amend.WithHidden(ctx, external)
-	try := func() error { return tryRemoval(ctx, p.cli.Client(), []string{p.name}) }
-	if err := p.cli.CheckRights(ctx, try); err != nil {
-		return fmt.Errorf("%w\nNothing was removed", err)
+	if err := checkRemoval(ctx, p.cli, []string{p.name}); err != nil {
+		return err
 	}
 
 	isRemoved := func(s swarm.Service) bool { return isInStack(s, p.name) }

@@ -1,6 +1,7 @@
 package stack
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -43,14 +44,13 @@ func checkRoleFirst(sub *cobra.Command, cli command.Cli, role cluster.Role) {
 	}
 }
 
-// checkRightsFirst makes `stack rm` remove nothing if the user may not remove it all. docker/cli goes on after a
+// checkRightsFirst makes `stack rm` remove nothing if the swarm refuses a part of it. docker/cli goes on after a
 // refusal, and would leave half a stack.
 func checkRightsFirst(rm *cobra.Command, cli *dryrun.Cli) {
 	run := rm.RunE
 	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		try := func() error { return tryRemoval(cmd.Context(), cli.Client(), args) }
-		if err := cli.CheckRights(cmd.Context(), try); err != nil {
-			return fmt.Errorf("%w\nNothing was removed", err)
+		if err := checkRemoval(cmd.Context(), cli, args); err != nil {
+			return err
 		}
 
 		if isDelegated := cmd.CalledAs() == ""; !isDelegated { // `compose down` has warned before its question
@@ -95,7 +95,22 @@ func warnOfAdminSettings(ctx context.Context, cli *dryrun.Cli, stack string, isR
 	}
 }
 
-// tryRemoval removes the stacks' objects in a dry run, and returns the first refusal that a role causes.
+// checkRemoval returns an error if the swarm would refuse a part of the stacks' removal.
+func checkRemoval(ctx context.Context, cli *dryrun.Cli, stacks []string) error {
+	var refusal error
+	_ = cli.CheckRights(ctx, func() error { // the removal reports all other errors
+		refusal = tryRemoval(ctx, cli.Client(), stacks)
+		return refusal
+	})
+
+	if refusal != nil {
+		return fmt.Errorf("%w\nNothing was removed", refusal)
+	}
+	return nil
+}
+
+// tryRemoval removes the stacks' objects in a dry run, and returns the first refusal that a role or a safety check
+// causes. An object that is still in use is no reason to keep the services.
 func tryRemoval(ctx context.Context, api client.APIClient, stacks []string) (refusal error) {
 	note := func(_ any, err error) {
 		if refusal == nil && errdefs.IsPermissionDenied(err) {
@@ -106,7 +121,10 @@ func tryRemoval(ctx context.Context, api client.APIClient, stacks []string) (ref
 	for _, stack := range stacks {
 		services, _ := api.ServiceList(ctx, client.ServiceListOptions{Filters: deployed.Filter(stack)})
 		for _, s := range services.Items {
-			note(api.ServiceRemove(ctx, s.ID, client.ServiceRemoveOptions{}))
+			_, err := api.ServiceRemove(ctx, s.ID, client.ServiceRemoveOptions{})
+			if errdefs.IsPermissionDenied(err) || errdefs.IsInvalidArgument(err) { // a failed precondition is a 400 too
+				return cmp.Or(refusal, err)
+			}
 		}
 
 		secrets, _ := api.SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(stack)})
