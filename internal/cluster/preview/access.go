@@ -34,11 +34,20 @@ func (b Bounds) LosesRoutes(spec *swarm.ServiceSpec) bool {
 func narrowEgress(b Bounds, spec *swarm.ServiceSpec) (lost []string) {
 	allowed, _ := reach.ParseEgress(b.Egress) // an error gives a list that allows nothing
 	inherited, _ := cluster.EgressOf(cmp.Or(b.Parents[spec.Name], &swarm.ServiceSpec{}).Labels)
+	for _, old := range b.Predecessors[spec.Name] {
+		its, _ := cluster.EgressOf(old.Labels)
+		inherited = intersectEgress(inherited, its)
+	}
 
 	written, isSet := spec.Labels[cluster.LabelEgress]
 	if !isSet {
-		if !inherited.Covers(allowed) {
-			spec.Labels[cluster.LabelEgress] = intersectEgress(inherited, allowed).String()
+		if inherited.Covers(allowed) {
+			return nil
+		}
+
+		spec.Labels[cluster.LabelEgress] = intersectEgress(inherited, allowed).String()
+		if renamed := b.Predecessors[spec.Name]; len(renamed) > 0 { // that is a guess, so the user must learn of it
+			return []string{"outbound access beyond that of " + renamed[0].Name + ", which it seems to replace"}
 		}
 		return nil
 	}

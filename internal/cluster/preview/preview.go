@@ -23,6 +23,8 @@ type Bounds struct {
 	HasLogin       bool
 	// Parents holds the parent's services by the names of their counterparts. Only the manager knows them.
 	Parents map[string]*swarm.ServiceSpec
+	// Predecessors holds, for a service without a parent, the parent's services that it may be under another name.
+	Predecessors map[string][]*swarm.ServiceSpec
 	// OpensRoutes, if set, reports whether a service's routes admit visitors that production refuses.
 	OpensRoutes func(*swarm.ServiceSpec) bool
 }

@@ -4,6 +4,7 @@ package derive
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
@@ -18,8 +19,9 @@ import (
 )
 
 // Preview returns the services with the ports, routes, egress, nodes and limits that they get in a preview, and
-// names by service what they lose. Every revision of a preview passes through it, whichever client has sent it.
-func Preview(snap *store.Snapshot, p *cluster.Preview, written []swarm.ServiceSpec) (
+// names by service what they lose. Every revision of a preview passes through it, whichever client has sent it. kept
+// names the services that the files have besides.
+func Preview(snap *store.Snapshot, p *cluster.Preview, written []swarm.ServiceSpec, kept ...string) (
 	services []swarm.ServiceSpec,
 	lost map[string][]string,
 ) {
@@ -28,6 +30,7 @@ func Preview(snap *store.Snapshot, p *cluster.Preview, written []swarm.ServiceSp
 	}
 
 	bounds := Bounds(snap, p)
+	bounds.Predecessors = findPredecessors(bounds.Parents, services, kept)
 	leaking := sync.OnceValue(func() map[string]bool {
 		return findLeakingServices(listProductionDoors(p, bounds.Parents), rewriteRoutes(p, services))
 	})
@@ -38,6 +41,33 @@ func Preview(snap *store.Snapshot, p *cluster.Preview, written []swarm.ServiceSp
 		services[i] = policy.Fill(merged, spec)
 	}
 	return services, derived.Lost
+}
+
+// findPredecessors returns [preview.Bounds.Predecessors], of the parents that have an egress list. Only whole files
+// show a rename, so the check of a single write does without it.
+func findPredecessors(
+	parents map[string]*swarm.ServiceSpec,
+	services []swarm.ServiceSpec,
+	kept []string,
+) map[string][]*swarm.ServiceSpec {
+	var added []*swarm.ServiceSpec
+	gone := maps.Clone(parents)
+	for _, spec := range services {
+		delete(gone, spec.Name)
+		if parents[spec.Name] == nil {
+			added = append(added, &spec)
+		}
+	}
+
+	predecessors := map[string][]*swarm.ServiceSpec{}
+	for _, name := range slices.Sorted(maps.Keys(gone)) {
+		if old := gone[name]; old.Labels[cluster.LabelEgress] != "" && !slices.Contains(kept, name) {
+			for _, heir := range doors.FindEgressHeirs(old, added) {
+				predecessors[heir.Name] = append(predecessors[heir.Name], old)
+			}
+		}
+	}
+	return predecessors
 }
 
 // CheckService returns an error if a write adds something that [Preview] would take away. What the old

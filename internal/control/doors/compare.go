@@ -394,3 +394,14 @@ func MayRunSameProgram(a, b *swarm.ServiceSpec) bool {
 	areBuilt := cluster.IsSwarmImage(cluster.ImageOf(a)) && cluster.IsSwarmImage(cluster.ImageOf(b))
 	return areBuilt || RunsSameProgram(a, b)
 }
+
+// FindEgressHeirs returns those of the new services that may be a departed one under another name. If none may run its
+// program, a build may have replaced its image or the other way round, since nothing tells which program a build has.
+func FindEgressHeirs(old *swarm.ServiceSpec, added []*swarm.ServiceSpec) []*swarm.ServiceSpec {
+	if heirs := filter(added, func(s *swarm.ServiceSpec) bool { return MayRunSameProgram(old, s) }); len(heirs) > 0 {
+		return heirs
+	}
+
+	isBuilt := func(s *swarm.ServiceSpec) bool { return cluster.IsSwarmImage(cluster.ImageOf(s)) }
+	return filter(added, func(s *swarm.ServiceSpec) bool { return isBuilt(old) || isBuilt(s) })
+}

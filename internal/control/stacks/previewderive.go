@@ -28,7 +28,7 @@ func (d draft) derivePreview(sub *submission) {
 		written = append(written, s.Spec)
 	}
 
-	derived, lost := derive.Preview(snap, p, written)
+	derived, lost := derive.Preview(snap, p, written, sub.Keep...)
 	if obstacle := derive.AddSleep(snap, p, derived); obstacle != "" && p.Domain != "" {
 		sub.warn("this preview does not sleep: %s", obstacle)
 	}
@@ -44,6 +44,40 @@ func (d draft) derivePreview(sub *submission) {
 		p.Unscrubbed = listUnscrubbed(snap, p)
 		p.IsDerived = true
 		d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(p)) })
+	}
+}
+
+// keepExternalNetworksInternal makes a preview's copy of an external network internal if production's is. The files do
+// not have that setting, and a previewer cannot see the network.
+func (s *submission) keepExternalNetworksInternal(snap *store.Snapshot) {
+	p := snap.Preview(s.stack)
+	if p == nil {
+		return
+	}
+
+	originals := map[string]string{} // by the name of the copy
+	for _, parent := range snap.StackServices(p.Parent) {
+		for _, attachment := range parent.Spec.TaskTemplate.Networks {
+			n, exists := snap.NetworkByName(attachment.Target)
+			if !exists {
+				n, exists = store.Get[*cluster.Network](snap, attachment.Target)
+			}
+			if exists && n.Spec.Internal && n.Spec.Labels[cluster.LabelStack] != p.Parent {
+				originals[p.OwnName(n.Spec.Name)] = n.Spec.Name
+			}
+		}
+	}
+
+	s.Networks = slices.Clone(s.Networks)
+	for i, planned := range s.Networks {
+		switch n, exists := snap.NetworkByName(planned.Name); {
+		case originals[planned.Name] == "":
+		case !exists || n.Spec.Internal:
+			s.Networks[i].Internal = true
+		default:
+			s.warn("network %s gives outbound access, unlike production's %s: remove the preview, and deploy it again",
+				planned.Name, originals[planned.Name])
+		}
 	}
 }
 

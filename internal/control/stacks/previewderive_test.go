@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -60,6 +61,65 @@ func TestTheManagerDerivesAPreview(t *testing.T) {
 				t.Errorf("deriving it again gives %+v and loses %q, want no change", again[0], lost)
 			}
 		})
+	}
+}
+
+func TestARenamedServiceKeepsItsEgressListInAPreview(t *testing.T) {
+	for name, c := range map[string]struct {
+		others, kept []string
+		image, want  string
+	}{
+		"a rename":            {want: "none"},
+		"a further service":   {others: []string{"shop--a_w"}, want: "public"},
+		"a deploy of only it": {kept: []string{"shop--a_w"}, want: "public"},
+		"another program":     {image: "other:1", want: "public"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newPreviewSwarm(t)
+			w.putService("shop_w", label("shoal.egress", "none"))
+
+			sub := shoalapi.Submission{Keep: c.kept}
+			for _, name := range append(c.others, "shop--a_worker") {
+				sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: w.specWith(name, scaledTo(1))})
+			}
+			if c.image != "" {
+				sub.Services[0].Spec.TaskTemplate.ContainerSpec.Image = c.image
+			}
+			w.want(errorOf(w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)), "")
+
+			s, _ := w.Replica().ServiceByName("shop--a_worker")
+			if got := s.Spec.Labels[cluster.LabelEgress]; got != c.want {
+				t.Errorf("got the egress list %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestAPreviewsCopyOfAnExternalNetworkStaysInternal(t *testing.T) {
+	w := newPreviewSwarm(t)
+	sub := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop--a_web", scaledTo(1))})
+	for name, isInternal := range map[string]bool{"closed": true, "open": false, "older": true} {
+		n := &cluster.Network{}
+		n.ID, n.Spec.Name, n.Spec.Internal = name+"id", name, isInternal
+		w.put(store.Create(n))
+
+		own := network.CreateRequest{Name: "shop--a_" + name, Driver: "overlay", Labels: inStack("shop--a")}
+		sub.Networks = append(sub.Networks, own)
+		if name == "older" {
+			w.want(errorOf(w.Control.CreateNetwork(w.root, own)), "")
+		}
+		w.putService("shop_"+name, onTask(`"Networks":[{"Target":"`+n.ID+`"}]`))
+	}
+
+	out, err := w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)
+	w.want(err, "")
+	if !strings.Contains(fmt.Sprint(out.Warnings), "network shop--a_older gives outbound access") {
+		t.Errorf("got the warnings %q, want one on the network that exists", out.Warnings)
+	}
+	for name, want := range map[string]bool{"shop--a_closed": true, "shop--a_open": false} {
+		if n, _ := w.Replica().NetworkByName(name); n.Spec.Internal != want {
+			t.Errorf("network %s: got internal %t, want %t", name, n.Spec.Internal, want)
+		}
 	}
 }
 

@@ -93,6 +93,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 		}
 	}
 
+	sub.keepExternalNetworksInternal(snap)
 	if sub.isFromFiles() {
 		if err := sub.keepInternalServicesClosed(snap, olds); err != nil {
 			return err
