@@ -91,7 +91,7 @@ type FormerService struct {
 	Name, Image     string
 	Exposure        ExposureSettings
 	UsesHostNetwork bool `json:",omitempty"`
-	// Lost names the addresses and middlewares of Exposure that the stack has not had since.
+	// Lost names the addresses, middlewares and egress list of Exposure that the stack has not had since.
 	Lost []string `json:",omitempty"`
 	// IsExpected means that the service was removed without leaving the stack's files, as by `compose down`.
 	IsExpected bool `json:",omitempty"`

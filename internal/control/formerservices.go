@@ -48,6 +48,9 @@ func PlanFormerServices(
 	}
 
 	had := doors.List(nil, own).WithFormer(FormerServices(snap, stack))
+	if snap.Maintenance(stack) != nil {
+		had = had.InMaintenance()
+	}
 	former := doors.Remember(had, doors.List(nil, after).WithDropped(dropped), isRemoval)
 
 	// Unlike a kept restriction, nobody can end one of these, so a refusal at the limit would be for good.

@@ -47,13 +47,37 @@ func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs
 	for s := range store.List[*cluster.Service](snap) {
 		if other := s.Spec.Labels[cluster.LabelStack]; other != name {
 			stack.Neighbors = append(stack.Neighbors, losses.Neighbor{
-				Spec:        &s.Spec,
-				IsProtected: IsProtected(snap, other),
-				IsHidden:    !view.SeesStack(other),
+				Spec:            &s.Spec,
+				IsProtected:     IsProtected(snap, other),
+				IsHidden:        !view.SeesStack(other),
+				IsInMaintenance: snap.Maintenance(other) != nil,
 			})
 		}
 	}
+
+	stack.FormerNeighbors, stack.IsInMaintenance = listFormerNeighbors(ctx, snap, name), snap.Maintenance(name) != nil
 	return stack
+}
+
+// listFormerNeighbors returns [losses.Stack.FormerNeighbors] for the named stack.
+func listFormerNeighbors(ctx context.Context, snap *store.Snapshot, name string) (all []losses.FormerNeighbor) {
+	var others []*cluster.Stack
+	for other := range store.List[*cluster.Stack](snap) {
+		if other.ID != name && len(other.Former) > 0 {
+			others = append(others, other)
+		}
+	}
+	slices.SortStableFunc(others, func(a, b *cluster.Stack) int { return b.UpdatedAt.Compare(a.UpdatedAt) })
+
+	view := visible.To(ctx)
+	for _, other := range others {
+		all = append(all, losses.FormerNeighbor{
+			Services:        other.Former,
+			IsInMaintenance: snap.Maintenance(other.ID) != nil,
+			IsHidden:        !view.SeesStack(other.ID),
+		})
+	}
+	return all
 }
 
 // updateUnlessProtected is [Manager.Update] for a request about a single object, as Docker's client sends them. It

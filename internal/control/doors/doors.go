@@ -69,6 +69,8 @@ type Doors struct {
 
 	former  []cluster.FormerService // see [Doors.WithFormer]
 	dropped []string                // see [Doors.WithDropped]
+
+	isInMaintenance bool // see [Doors.InMaintenance]
 }
 
 // List returns the doors of some services, which may use each other's middlewares and load balancers. The result refers

@@ -28,6 +28,13 @@ func (l *Doors) WithDropped(names []string) *Doors {
 	return &with
 }
 
+// InMaintenance returns the list of a stack whose maintenance closes all its routes, so [Remember] keeps them all.
+func (l *Doors) InMaintenance() *Doors {
+	with := *l
+	with.isInMaintenance = true
+	return &with
+}
+
 // Remember returns the former services of a stack after a change. before must know the earlier ones. isRemoval means
 // that a request only removes services, which says nothing about the stack's files.
 //
@@ -60,17 +67,24 @@ func Remember(before, after *Doors, isRemoval bool) []cluster.FormerService {
 	return filter(all, isKept)
 }
 
-// closesAnything reports whether any door, middleware or egress list keeps somebody out or in.
+// closesAnything reports whether any door, middleware, egress list or maintenance keeps somebody out or in.
 func (l *Doors) closesAnything() bool {
 	hasEgressList := func(spec swarm.ServiceSpec) bool { return spec.Labels[cluster.LabelEgress] != "" }
-	return l.hasChecks() || slices.ContainsFunc(slices.Collect(maps.Values(l.specs)), hasEgressList)
+	return l.isInMaintenance || l.hasChecks() ||
+		slices.ContainsFunc(slices.Collect(maps.Values(l.specs)), hasEgressList)
 }
 
 func middlewareKey(name string) string { return "middleware " + name }
 
-// listKeys returns the set of the addresses and middlewares, as [cluster.FormerService.Lost] names them.
+// egressKey stands for a service with an egress list. It counts as lost until the stack has a service of that name.
+func egressKey(service string) string { return "egress " + service }
+
+// listKeys returns the set of the addresses, middlewares and services, as [cluster.FormerService.Lost] names them.
 func (l *Doors) listKeys() map[string]bool {
 	keys := l.ListAddresses()
+	for name := range l.specs {
+		keys[egressKey(name)] = true
+	}
 	for name := range l.labels.middlewares {
 		keys[middlewareKey(name)] = true
 	}
@@ -95,13 +109,19 @@ func (l *Doors) describeFormer(name string, after *Doors, has map[string]bool, i
 	// A service that is expected back keeps even an address that it has shared with another.
 	for _, d := range l.All {
 		if d.Owner == name && (f.IsExpected || !has[d.Address]) {
-			f.Lost, isNeeded = append(f.Lost, d.Address), isNeeded || hasChecks(d)
+			f.Lost, isNeeded = append(f.Lost, d.Address), isNeeded || hasChecks(d) || (l.isInMaintenance && !d.isPort())
 		}
 	}
 	for middleware := range l.labels.defs[name].Middlewares {
 		if key := middlewareKey(middleware); !has[key] {
 			f.Lost, isNeeded = append(f.Lost, key), true
 		}
+	}
+	if !stays && spec.Labels[cluster.LabelEgress] != "" {
+		if !isNeeded && !f.IsExpected {
+			f.Lost = nil
+		}
+		f.Lost, isNeeded = append(f.Lost, egressKey(name)), true
 	}
 	f.Lost = slices.Compact(slices.Sorted(slices.Values(f.Lost)))
 
@@ -141,6 +161,17 @@ func ListExpected(former []cluster.FormerService) map[string]swarm.ServiceSpec {
 	specs := map[string]swarm.ServiceSpec{}
 	for _, f := range former {
 		if f.IsExpected {
+			specs[f.Name] = *specOf(f)
+		}
+	}
+	return specs
+}
+
+// ListPrunedWithEgress returns, by name, what is known of the services that have left the files with an egress list.
+func ListPrunedWithEgress(former []cluster.FormerService) map[string]swarm.ServiceSpec {
+	specs := map[string]swarm.ServiceSpec{}
+	for _, f := range former {
+		if !f.IsExpected && slices.Contains(f.Lost, egressKey(f.Name)) {
 			specs[f.Name] = *specOf(f)
 		}
 	}

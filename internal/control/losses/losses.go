@@ -23,6 +23,9 @@ import (
 // maxNames is how many names one sentence lists.
 const maxNames = 5
 
+// hiddenService stands for a service whose name the user may not learn.
+const hiddenService = "a service of another stack"
+
 // Stack is a stack before or after a change.
 type Stack struct {
 	// Specs holds its services by name.
@@ -47,6 +50,9 @@ type Stack struct {
 	Volumes []*cluster.Volume
 	// Neighbors lists the swarm's other services. Only those after a change matter.
 	Neighbors []Neighbor
+	// FormerNeighbors lists what other stacks have lost, the last changed first. Only those after a change matter.
+	FormerNeighbors []FormerNeighbor
+	IsInMaintenance bool
 }
 
 // Neighbor is a service outside the stack.
@@ -54,6 +60,7 @@ type Neighbor struct {
 	Spec *swarm.ServiceSpec
 	// IsProtected means that its stack is protected, and IsHidden that the user may not learn its name.
 	IsProtected, IsHidden bool
+	IsInMaintenance       bool
 }
 
 // Inventory is what a stack has.
@@ -68,9 +75,14 @@ type Inventory struct {
 	dropped      []string
 	// expected holds the removed services that are still in the files. They have only a name and a part of a spec.
 	expected []*service
+	// pruned is like expected, for the services that have left the files with an egress list.
+	pruned []*service
 	// neighbors is derived on demand, because only a new route or volume can collide with them.
 	neighbors    func() []*service
 	rawNeighbors []Neighbor
+
+	formerNeighbors []FormerNeighbor
+	isInMaintenance bool
 }
 
 // service is one service's part of an [Inventory].
@@ -105,6 +117,7 @@ func Derive(stack Stack) *Inventory {
 	has := &Inventory{inputs: stack.Inputs, stored: stack.Stored, checkpointed: stack.Checkpointed}
 	has.isFromGit, has.dropped, has.rawNeighbors = stack.IsFromGit, stack.Dropped, stack.Neighbors
 	has.volumes = stack.Volumes
+	has.formerNeighbors, has.isInMaintenance = stack.FormerNeighbors, stack.IsInMaintenance
 	has.doors = doors.List(nil, stack.Specs).WithFormer(stack.Former).WithDropped(stack.Dropped)
 	for _, name := range sortedKeys(stack.Specs) {
 		spec := new(stack.Specs[name])
@@ -122,6 +135,13 @@ func Derive(stack Stack) *Inventory {
 	for _, name := range sortedKeys(expected) {
 		if has.find(name) == nil {
 			has.expected = append(has.expected, &service{spec: new(expected[name]), name: name})
+		}
+	}
+
+	pruned := doors.ListPrunedWithEgress(stack.Former)
+	for _, name := range sortedKeys(pruned) {
+		if _, isExpected := expected[name]; !isExpected && has.find(name) == nil {
+			has.pruned = append(has.pruned, &service{spec: new(pruned[name]), name: name})
 		}
 	}
 
@@ -157,6 +177,7 @@ func Compare(before, after *Inventory) []Loss {
 		findSharedRoutes(before, after),
 		compareDoors(before, after),
 		compareNeighborsDoors(before, after),
+		findMovedHosts(before, after),
 		findMovesToHostNetwork(before, after),
 		compareEgress(before, after),
 	)
@@ -170,7 +191,7 @@ func CompareForNeighbors(before, after *Inventory) []Loss {
 func (n Neighbor) describe() string {
 	switch {
 	case n.IsHidden:
-		return "a service of another stack"
+		return hiddenService
 	case n.IsProtected:
 		return n.Spec.Name + " of the protected stack " + n.Spec.Labels[cluster.LabelStack]
 	}

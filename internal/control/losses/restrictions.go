@@ -241,7 +241,7 @@ func describeOpening(o doors.Opening) (loss Loss, subject string) {
 
 // compareEgress returns a loss for each service that could connect to more than its predecessor.
 func compareEgress(before, after *Inventory) (found []Loss) {
-	for _, old := range slices.Concat(before.services, before.expected) {
+	for _, old := range slices.Concat(before.services, before.expected, before.pruned) {
 		for _, s := range findEgressHeirs(old, before, after) {
 			isReplaced := s.name == old.name || slices.Contains(after.dropped, old.name) ||
 				(before.find(old.name) != nil && after.find(old.name) == nil)
@@ -260,15 +260,18 @@ func compareEgress(before, after *Inventory) (found []Loss) {
 	return found
 }
 
-// findEgressHeirs is [findSuccessors]. If there is none, a build may have replaced the service's image or the other way
-// round, since nothing tells which program a build has.
-func findEgressHeirs(old *service, before, after *Inventory) []*service {
-	if successors := findSuccessors(old, before, after); len(successors) > 0 {
-		return successors
+// findEgressHeirs returns the service itself, or, if it has left the files, its [doors.FindEgressHeirs].
+func findEgressHeirs(old *service, before, after *Inventory) (heirs []*service) {
+	if same := after.find(old.name); same != nil && !same.isLeftover {
+		return []*service{same}
 	}
 
-	isBuilt := func(s *service) bool { return cluster.IsSwarmImage(cluster.ImageOf(s.spec)) }
-	return slices.DeleteFunc(listNewServices(before, after), func(s *service) bool {
-		return !isBuilt(old) && !isBuilt(s)
-	})
+	var added []*swarm.ServiceSpec
+	for _, s := range listNewServices(before, after) {
+		added = append(added, s.spec)
+	}
+	for _, spec := range doors.FindEgressHeirs(old.spec, added) {
+		heirs = append(heirs, after.find(spec.Name))
+	}
+	return heirs
 }

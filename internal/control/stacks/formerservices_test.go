@@ -143,6 +143,35 @@ func TestAnEgressListOutlastsDown(t *testing.T) {
 	})
 }
 
+func TestAnEgressListOutlastsAPrune(t *testing.T) {
+	for name, takeAway := range map[string]func(stackRig){
+		"a prune":    func(stackRig) {},
+		"down first": func(r stackRig) { r.takeDown(r.Context()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				closed := part("job", 1, labeled(cluster.LabelEgress, "none"))
+				open, web := part("job", 1), part("web", 1)
+				r.submit(closed, web)
+				takeAway(r)
+				r.submit(web)
+				r.submit(part("web", 2), part("other", 1))
+				r.turnProtectionOn()
+				r.wantRefusal(r.Context(), stackOf(open, web), "keep the label shoal.egress")
+
+				r.submit(closed, web)
+				opened := stackOf(open, web)
+				opened.Allow = []string{shoalapi.AllowRestrictions}
+				r.submitAll(opened)
+
+				// What was opened on purpose may go and return.
+				r.submit(web)
+				r.submit(open, web)
+			})
+		})
+	}
+}
+
 func TestPreviewsStayClosedWhileProductionIsDown(t *testing.T) {
 	guarded := strings.Join([]string{router("r", "rule", "Host(`shop.test`)"), router("r", "middlewares", "office"),
 		label("traefik.http.middlewares.office.ipallowlist.sourcerange", "203.0.113.7")}, ",")
