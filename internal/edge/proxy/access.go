@@ -51,14 +51,14 @@ func checkAccess(spec *httproute.Route, next http.Handler) http.HandlerFunc {
 		case checksOrigin && x.isFromForeignPage(r, spec):
 			x.refuseOrigin(w)
 		case !needs.SignIn && needs.Maintenance == "":
-			x.editors = append(x.editors, forbidSharedCaching)
+			x.isPrivate = true
 			next.ServeHTTP(w, r)
 		default:
 			if needs.SignIn {
 				r.Header.Set(userHeader, formatUser(visitor.Name))
 			}
 
-			x.editors = append(x.editors, forbidSharedCaching)
+			x.isPrivate = true
 			x.proxy.serveVisitor(w, r, &visit{id: id, needs: needs}, visitor.EndsAt, next)
 		}
 	}

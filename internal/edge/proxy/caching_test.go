@@ -54,3 +54,26 @@ func TestACDNMayNotKeepWhatAnAddressHasAdmitted(t *testing.T) {
 		e.expect("GET /"+fromOffice, "200 OK", want)
 	}
 }
+
+func TestNoOtherHeaderLetsACDNKeepWhatIsGuarded(t *testing.T) {
+	list := httproute.Middleware{IPAllowList: &httproute.IPAllowList{
+		SourceRange: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
+	}}
+	overriding := []string{"CDN-Cache-Control", "Cloudflare-CDN-Cache-Control", "Surrogate-Control", "X-Accel-Expires"}
+	set := map[string]string{"Cache-Control": "public, max-age=86400"}
+	for _, name := range overriding {
+		set[name] = "max-age=86400"
+	}
+	cache := httproute.Middleware{Headers: &httproute.Headers{CustomResponseHeaders: set}}
+
+	for _, order := range [][]httproute.Middleware{{cache, list}, {list, cache}} {
+		e := startEdge(t, echo, order...)
+		e.trustLoopback()
+		e.expect("GET /"+fromOffice, "200 OK", privateHeader)
+		for _, name := range overriding {
+			e.expect("GET /"+fromOffice, "!"+http.CanonicalHeaderKey(name))
+		}
+	}
+
+	startEdge(t, echo, cache).expect("GET /", "Cdn-Cache-Control: max-age=86400", "!"+privateHeader)
+}

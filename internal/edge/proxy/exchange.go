@@ -45,6 +45,8 @@ type exchange struct {
 	turnedAway string
 	// editors change the response's headers, the last one first.
 	editors []func(http.Header)
+	// isPrivate means that a check has admitted the request, so that no editor may let a CDN keep the response.
+	isPrivate bool
 
 	version   int // major version of HTTP
 	hasTLS    bool
@@ -139,6 +141,9 @@ func (x *exchange) completeHeader(h http.Header) {
 	x.addRequestID(h)
 	for _, edit := range slices.Backward(x.editors) {
 		edit(h)
+	}
+	if x.isPrivate {
+		forbidSharedCaching(h)
 	}
 
 	// A task that responds early may still read. By default, the server of HTTP/1 would now discard the body. The

@@ -32,7 +32,7 @@ func newPreviewLogin(preview httproute.Preview, auth *httproute.BasicAuth, next 
 	l.key = preview.CookieKey + strings.Join(auth.Users, "\n")
 	l.askPassword = basicAuth(auth, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		x := exchangeOf(r)
-		x.editors = append(x.editors, forbidSharedCaching)
+		x.isPrivate = true
 		l.cookie.set(x, httproute.Sign(l.key, time.Now().Add(passwordCookieLife)), passwordCookieLife)
 		next.ServeHTTP(w, r)
 	}))
@@ -43,7 +43,7 @@ func (l *previewLogin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch x := exchangeOf(r); {
 	case x.caller == l.preview.Stack, l.hasValidCookie(x):
 		l.hidePassword(r)
-		x.editors = append(x.editors, forbidSharedCaching)
+		x.isPrivate = true
 		l.next.ServeHTTP(w, r)
 	case isOwnPreflight(r, l.preview):
 		allowPreflight(w, r)
