@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/proxy"
 	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/lab/authority"
 )
 
@@ -196,6 +197,13 @@ func TestNoOrderForAnotherServersName(t *testing.T) {
 	w.httpsPort = w.httpPort
 	w.lead()
 	w.waitFor(hasProblem("another server responds at 127.0.0.1"))
+}
+
+func TestNoAdviceToLeaveCloudflaresProxy(t *testing.T) {
+	proxy := reach.CloudflareSubnets()[0].Addr().Next() // it is only named
+	if got := new(issuer).describeStranger(proxy).Error(); !strings.Contains(got, "origin certificate") {
+		t.Errorf("got %q, want the ways that keep the proxy", got)
+	}
 }
 
 func TestTheNextLeaderRenewsOnAdvice(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/reach"
 )
 
 const (
@@ -64,8 +65,7 @@ func (is *issuer) probe(ctx context.Context, host string) (plainWorks bool, err 
 	wg.Wait()
 
 	if i := slices.Index(results, stranger); i >= 0 {
-		return false, fmt.Errorf("another server responds at %s: point the name only at %s",
-			addrs[i], is.describeEdgeAddress())
+		return false, is.describeStranger(addrs[i])
 	}
 	if slices.Max(results) == nobody {
 		return false, fmt.Errorf("nothing responds at %s: check that the name points at %s, and open port 80; "+
@@ -74,6 +74,16 @@ func (is *issuer) probe(ctx context.Context, host string) (plainWorks bool, err 
 	}
 
 	return !slices.Contains(results, edgeOverTLS), nil
+}
+
+// describeStranger returns the error for a name that leads to another server. It does not advise leaving Cloudflare's
+// proxy, which may be what protects the site.
+func (is *issuer) describeStranger(addr netip.Addr) error {
+	if slices.ContainsFunc(reach.CloudflareSubnets(), func(p netip.Prefix) bool { return p.Contains(addr) }) {
+		return fmt.Errorf("the check gets no further than Cloudflare's proxy at %s: add an origin "+
+			"certificate as your own, or list the name in the label shoal.dns", addr)
+	}
+	return fmt.Errorf("another server responds at %s: point the name only at %s", addr, is.describeEdgeAddress())
 }
 
 func (is *issuer) findPublicAddress() cluster.PublicAddress {
