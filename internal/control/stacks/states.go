@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -99,7 +100,11 @@ func hasFinishedItsWork(snap *store.Snapshot, s *cluster.Service) bool {
 	if cluster.IsStopped(&s.Spec) { // without tasks, any service counts as completed
 		return false
 	}
-	return !cluster.Scheduled(&s.Spec) && !isStoppedServer(snap, s) && depends.HasCompleted(snap, s)
+
+	// At a deploy's checkpoint, the service already has its next spec, and waits.
+	s, _ = s.InForce()
+	willRunAgain := cluster.Scheduled(&s.Spec) || status.RestartsAlways(&s.Service) || isStoppedServer(snap, s)
+	return !willRunAgain && depends.HasCompleted(snap, s)
 }
 
 // recordSetAside completes the records of data that has just been set aside from a stack's volumes, with what its
