@@ -10,16 +10,26 @@ import (
 // RestorableCheckpoints returns the checkpoints to which a stack can go back, once for each volume that has them.
 // A volume whose checkpoint is on a former primary node has to move back there.
 func (s *Snapshot) RestorableCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.Checkpoint] {
+	return s.completeCheckpoints(stack, true)
+}
+
+// FormerCheckpoints is like [Snapshot.RestorableCheckpoints] for those from before the stack was removed. They have
+// lost their revisions, so their numbers mean nothing any more.
+func (s *Snapshot) FormerCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.Checkpoint] {
+	return s.completeCheckpoints(stack, false)
+}
+
+func (s *Snapshot) completeCheckpoints(stack string, withRevision bool) iter.Seq2[*cluster.Volume, cluster.Checkpoint] {
 	return func(yield func(*cluster.Volume, cluster.Checkpoint) bool) {
 		for v := range List[*cluster.Volume](s) {
 			for _, c := range v.Checkpoints {
-				if c.Stack != stack {
+				if c.Stack != stack || c.BeforeStartOf != "" {
 					continue
 				}
 
 				hasCopy := c.IsTaken && v.CheckpointReport(c.ID).IsComplete()
 				_, hasRevision := Get[*cluster.Config](s, c.RevisionID)
-				if hasCopy && hasRevision && !yield(v, c) {
+				if hasCopy && hasRevision == withRevision && !yield(v, c) {
 					return
 				}
 			}

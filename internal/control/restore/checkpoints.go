@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -18,6 +19,8 @@ type stackCheckpoint struct {
 	volumes []*cluster.Volume
 	// deploy is the outcome of the revision Before, or zero if that has left the history.
 	deploy cluster.Outcome
+	// isFormer means that it is from before the stack was removed. Only its name selects it.
+	isFormer bool
 }
 
 // nameCheckpoint returns the name of a checkpoint in the timeline. The number of its revision would not do, because
@@ -31,9 +34,20 @@ func findNextRevision(revision, before int) int { return max(before, revision+1)
 // checkpointList holds the checkpoints of a stack that can be restored, oldest first.
 type checkpointList []*stackCheckpoint
 
-func listCheckpoints(snap *store.Snapshot, name string) (list checkpointList) {
-	stack := findStack(snap, name)
-	for v, c := range snap.RestorableCheckpoints(name) {
+func listCheckpoints(snap *store.Snapshot, name string) checkpointList {
+	return groupCheckpoints(findStack(snap, name), snap.RestorableCheckpoints(name))
+}
+
+func listFormerCheckpoints(snap *store.Snapshot, name string) checkpointList {
+	list := groupCheckpoints(&cluster.Stack{}, snap.FormerCheckpoints(name))
+	for _, c := range list {
+		c.isFormer = true
+	}
+	return list
+}
+
+func groupCheckpoints(stack *cluster.Stack, all iter.Seq2[*cluster.Volume, cluster.Checkpoint]) (list checkpointList) {
+	for v, c := range all {
 		i := slices.IndexFunc(list, func(known *stackCheckpoint) bool { return known.ID == c.ID })
 		if i < 0 {
 			i, list = len(list), append(list, &stackCheckpoint{Checkpoint: c, deploy: stack.FindOutcome(c.Before)})
@@ -203,14 +217,12 @@ func explain(problem, cause string) error {
 
 // newCheckpointPoint returns the restore point of a checkpoint.
 func (h *History) newCheckpointPoint(c *stackCheckpoint, r shoalapi.StackRestore) (*Point, error) {
-	p, err := newLocalPoint(h.snap, c.RevisionID, h.stack.FindState(c.State))
+	p, err := h.newPointOfCheckpointsCode(c)
 	if err != nil {
 		return nil, err
 	}
 
 	p.ID, p.Name, p.At = c.ID, nameCheckpoint(c.ID), c.volumes[0].CheckpointReport(c.ID).At
-	p.Before = findNextRevision(c.Revision, c.Before)
-	p.notes = append(p.notes, h.checkpoints.describeAlternatives(c)...)
 	for _, v := range c.volumes {
 		// Scripts from before the default checkpoints still make a choice for these volumes.
 		isDefault := slices.ContainsFunc(v.Checkpoints, func(own cluster.Checkpoint) bool {
@@ -232,6 +244,22 @@ func (h *History) newCheckpointPoint(c *stackCheckpoint, r shoalapi.StackRestore
 			holdsDump:  v.Settings.Backup.Before != "",
 		})
 	}
+	return p, nil
+}
+
+// newPointOfCheckpointsCode returns a restore point without volumes, with the code that a checkpoint's data gets.
+func (h *History) newPointOfCheckpointsCode(c *stackCheckpoint) (*Point, error) {
+	if c.isFormer {
+		return h.newPointOfCode(cluster.SetAsideData{})
+	}
+
+	p, err := newLocalPoint(h.snap, c.RevisionID, h.stack.FindState(c.State))
+	if err != nil {
+		return nil, err
+	}
+
+	p.Before = findNextRevision(c.Revision, c.Before)
+	p.notes = append(p.notes, h.checkpoints.describeAlternatives(c)...)
 	return p, nil
 }
 

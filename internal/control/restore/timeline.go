@@ -28,6 +28,7 @@ type History struct {
 
 	outcomes    []cluster.Outcome
 	checkpoints checkpointList
+	former      checkpointList // from before the stack was removed
 	setAside    []setAsideEntry
 }
 
@@ -40,6 +41,7 @@ func ReadHistory(snap *store.Snapshot, name string, interpreter Interpreter) *Hi
 		interpreter: interpreter,
 		outcomes:    interpreter.ListOutcomes(snap, name),
 		checkpoints: listCheckpoints(snap, name),
+		former:      listFormerCheckpoints(snap, name),
 		setAside:    listSetAside(snap, stack),
 	}
 }
@@ -85,6 +87,18 @@ func (h *History) Timeline() (timeline []shoalapi.TimelineEntry) {
 			Volumes:  shown.Volumes,
 			EndsAt:   shown.EndsAt,
 			IsChosen: c == chosen,
+		})
+	}
+
+	for _, c := range h.former {
+		shown := h.describeCheckpoint(c)
+		add(0, shoalapi.TimelineEntry{
+			Kind:    shoalapi.TimelineCheckpoint,
+			Name:    nameCheckpoint(c.ID),
+			At:      shown.At,
+			Summary: "data from before the stack was removed",
+			Volumes: shown.Volumes,
+			EndsAt:  c.AskedAt.Add(c.Keep),
 		})
 	}
 
@@ -243,7 +257,8 @@ func (h *History) FindBackup(name string) *shoalapi.BackupPoint {
 func (h *History) FindPoint(r shoalapi.StackRestore) (*Point, error) {
 	if len(h.outcomes) == 0 && len(h.snap.StackServices(h.stack.ID)) == 0 {
 		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n"+
-			"A removed stack has no checkpoints, but 'shoal stack restore %[1]s' reads its backups", h.stack.ID)
+			"Deploy a removed stack again to use its checkpoints. 'shoal stack restore %[1]s' reads its backups",
+			h.stack.ID)
 	}
 
 	p, err := h.choosePoint(r)
@@ -279,7 +294,8 @@ func (h *History) choosePoint(r shoalapi.StackRestore) (*Point, error) {
 }
 
 func (h *History) findNamedPoint(r shoalapi.StackRestore) (*Point, error) {
-	if c := h.checkpoints.findNewest(func(c *stackCheckpoint) bool { return nameCheckpoint(c.ID) == r.Name }); c != nil {
+	all := slices.Concat(h.former, h.checkpoints)
+	if c := all.findNewest(func(c *stackCheckpoint) bool { return nameCheckpoint(c.ID) == r.Name }); c != nil {
 		return h.newCheckpointPoint(c, r)
 	}
 

@@ -134,7 +134,7 @@ func describeLostCheckpoints(stack string, count int) string {
 	if count == 0 {
 		return ""
 	}
-	return "This deletes the stack's " + text.Count(count, "checkpoint") + ". To undo a bad release instead:\n" +
+	return "This deletes the code of " + text.Count(count, "checkpoint") + ". To undo a bad release instead:\n" +
 		"  shoal stack rollback --with-data " + stack + "\n"
 }
 

@@ -79,12 +79,17 @@ func (b *planBuilder) chooseCheckpoints(v *cluster.Volume) map[string]bool {
 	}
 
 	usable := slices.DeleteFunc(slices.Clone(v.Checkpoints), func(c cluster.Checkpoint) bool {
+		return !c.IsTaken || c.BeforeStartOf != ""
+	})
+
+	// People remove a stack after a bad release. Its checkpoint may then have the only good data, and lasts for its time.
+	ofRevisions := slices.DeleteFunc(slices.Clone(usable), func(c cluster.Checkpoint) bool {
 		_, hasRevision := store.Get[*cluster.Config](b.snap, c.RevisionID)
-		return !c.IsTaken || !hasRevision
+		return !hasRevision
 	})
 
 	// A label that is merely absent may have gone with a rollback, so the checkpoints last for their time.
-	newest, retained := homes.FindNewestCheckpoints(usable), map[string]bool{}
+	newest, retained := homes.FindNewestCheckpoints(ofRevisions), map[string]bool{}
 	for _, c := range usable {
 		staysAtAnyAge := isEnabled && !c.IsDefault && newest[c.ID]
 		retained[c.ID] = staysAtAnyAge || !b.hasPassed(c.AskedAt.Add(c.Keep))
