@@ -234,6 +234,14 @@ type BackupSettings struct {
 	Live bool `json:",omitempty"`
 }
 
+// SavesSnapshot reports whether the backups hold the volume's files as of one moment, and not a dump.
+func (s BackupSettings) SavesSnapshot() bool { return s.Place != "" && s.Before == "" && !s.Live }
+
+// SharesSnapshot reports whether two volumes of one task, with these settings, are backed up at the same moment.
+func (s BackupSettings) SharesSnapshot(other BackupSettings) bool {
+	return s.SavesSnapshot() && other.SavesSnapshot() && s.Schedule == other.Schedule
+}
+
 // Retention holds for how many periods the last backup of each is kept. The zero value keeps everything.
 type Retention struct {
 	Hours  int `json:",omitempty"`

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/volume/restic"
-	"shoal.dev/shoal/internal/volume/treecopy"
 )
 
 const (
@@ -74,6 +74,11 @@ type backupMaker struct {
 	beforeFailing time.Duration
 	// wasAsleep means that the volume's stack has slept without new data, and no backup has been made since.
 	wasAsleep bool
+	// copied is set while the volume's copy is complete and waits to be saved. A companion's maker may have made that
+	// copy. It changes only under the copy's lock.
+	copied atomic.Pointer[backupMoment]
+	// companionCopies has the copies that the latest backup has made for other volumes.
+	companionCopies []*backupCopy
 }
 
 func newBackupMaker(a *assignment, backupStateWith backupStateFunc) *backupMaker {
@@ -91,6 +96,8 @@ type backupStateFunc func(cluster.VolumeReport) cluster.BackupState
 // keepSchedule backs up the home's data when that is due or asked for, until ctx is done. Old backups are deleted only
 // after a new one has passed a restore test.
 func (b *backupMaker) keepSchedule(ctx context.Context) {
+	defer b.discardUnsavedCopy(ctx)
+
 	var saving, pruning retry
 	for {
 		record, paused := b.keeper.latestRecords()[b.orders.ID], b.isPaused(ctx)
@@ -101,7 +108,8 @@ func (b *backupMaker) keepSchedule(ctx context.Context) {
 		switch {
 		case record.IsAsleep: // the leader wakes the stack if a backup is needed, and not for long
 			saving, b.beforeFailing = retry{}, 0
-		case asked.Count > state.Answered, followsSchedule && b.isDue(state) && uptime >= saving.at:
+		case asked.Count > state.Answered, b.copied.Load() != nil,
+			followsSchedule && b.isDue(state) && uptime >= saving.at:
 			err := b.backUp(ctx, asked)
 			saving.schedule(err, b.keeper.cfg.Uptime())
 			if errors.Is(err, errFreezeTooShort) { // every attempt stalls the clients for the whole limit
@@ -201,6 +209,8 @@ func (b *backupMaker) backUp(ctx context.Context, asked cluster.BackupRequests) 
 			}
 		})
 	}
+
+	b.waitForCompanions(ctx)
 	if ctx.Err() != nil {
 		return err
 	}
@@ -268,14 +278,13 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 			return err
 		}
 
-		// The mark is read first, so that it never names a migration that the saved data lacks.
-		made.Mark = b.keeper.latestRecords()[b.orders.ID].Mark
+		begun := b.beginMoment()
 		if err := b.runBefore(ctx, local); err != nil {
 			return err
 		}
 
-		return b.readData(ctx, func(dir string, v treecopy.Version) (err error) {
-			made.At, made.savedAt, made.Size = v.At, b.keeper.cfg.Now().UTC().Add(-time.Since(v.At)), v.Size
+		return b.readData(ctx, begun, func(dir string, m backupMoment) (err error) {
+			made.At, made.savedAt, made.Size, made.Mark = m.version.At, m.savedAt, m.version.Size, m.mark
 			made.Unconfirmed = b.home.askManagers(ctx) != nil
 			life := restic.Lifetime{Keep: b.orders.Settings.Backup.Keep, Previous: b.backupState().Saved.At}
 			made.ID, err = repo.Save(ctx, dir, made.Backup, life, local.Settings)
@@ -285,6 +294,9 @@ func (b *backupMaker) save(ctx context.Context, forTest bool) (made madeBackup, 
 			return err
 		})
 	})
+	if err != nil {
+		b.discardUnsavedCopy(ctx) // or the backup would be tried again at once
+	}
 
 	return made, err
 }

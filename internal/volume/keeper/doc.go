@@ -46,7 +46,8 @@
 //
 // When one is due or asked for, the home runs the --before command, makes a copy of one moment on its own disk, and
 // saves that with restic. Once a week it restores the new backup as a test, and only then prunes old ones.
-// Without a task for the command, backups pause.
+// Without a task for the command, backups pause. Companions on one schedule are copied in one freeze by whichever has
+// its turn first, and then each saves its own copy.
 //
 // # A checkpoint
 //

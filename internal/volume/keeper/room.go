@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/docker/go-units"
@@ -155,22 +156,37 @@ func (s *volumeState) hasRoomFor(bytes int64) bool {
 	return s.room() >= bytes
 }
 
-// NextBackupRoom returns the room for the largest temporary copy that a scheduled backup makes on this node, by the
-// volumes' last measured sizes. Backups run one at a time.
+// NextBackupRoom returns the room for the largest temporary copies that a scheduled backup makes on this node, by the
+// volumes' last measured sizes. Backups run one at a time, but companions are copied together.
 func (k *Keeper) NextBackupRoom() diskbudget.Amount {
+	var largest diskbudget.Amount
+	records := k.latestRecords()
+	for id, record := range records {
+		backup := record.Settings.Backup
+		if record.Home != k.cfg.NodeID || backup.Schedule == "" || backup.Live {
+			continue
+		}
+
+		together := k.sumSizes(slices.DeleteFunc(k.companions(id), func(other string) bool {
+			return other != id && !backup.SharesSnapshot(records[other].Settings.Backup)
+		}))
+		largest.Bytes, largest.Inodes = max(largest.Bytes, together.Bytes), max(largest.Inodes, together.Inodes)
+	}
+	return diskbudget.ForCopy(largest)
+}
+
+// sumSizes returns what the node's data of the volumes took when it was last measured.
+func (k *Keeper) sumSizes(ids []string) (sum diskbudget.Amount) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	var largest diskbudget.Amount
-	for id, state := range k.volumes {
-		record := k.records[id]
-		isHere := record.Home == k.cfg.NodeID && !state.report.Missing
-		if backup := record.Settings.Backup; isHere && backup.Schedule != "" && !backup.Live {
-			largest.Bytes = max(largest.Bytes, state.report.Size)
-			largest.Inodes = max(largest.Inodes, state.files.Load())
+	for _, id := range ids {
+		if state := k.volumes[id]; state != nil && !state.report.Missing {
+			sum.Bytes += state.report.Size
+			sum.Inodes += state.files.Load()
 		}
 	}
-	return diskbudget.ForCopy(largest)
+	return sum
 }
 
 // DiskLayout returns the accounts of the directories that hold the copies of stacks' volumes.
