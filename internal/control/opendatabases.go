@@ -14,20 +14,11 @@ import (
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
-// databasePorts names the programs whose usual TCP port is seldom meant for the internet.
-var databasePorts = map[uint32]string{
-	1433: "SQL Server", 2379: "etcd", 3306: "MySQL", 5432: "PostgreSQL", 5672: "RabbitMQ", 5984: "CouchDB",
-	6379: "Redis", 9042: "Cassandra", 9200: "Elasticsearch", 11211: "Memcached", 27017: "MongoDB",
-}
-
-// IsDatabasePort reports whether a TCP port is the usual one of a database, a cache or a message broker.
-func IsDatabasePort(port uint16) bool { return databasePorts[uint32(port)] != "" }
-
 // FindOpenDatabases returns the databases' ports that a spec publishes to everybody, without an allowlist. The
 // allowlist "any" counts, because it shows that the user means it.
 func FindOpenDatabases(snap *store.Snapshot, spec *swarm.ServiceSpec) (open []shoalapi.OpenDatabase) {
 	for _, p := range cluster.PortsOf(spec) {
-		program := databasePorts[p.TargetPort]
+		program := cluster.DatabasePorts[p.TargetPort]
 		if program == "" || !isTCP(p) || HasLabelFor(spec, cluster.LabelPublishFrom, p) {
 			continue
 		}

@@ -158,6 +158,10 @@ func describeVolume(snap *store.Snapshot, v *cluster.Volume, now time.Time) shoa
 	if part.Risk == "" {
 		part.Warning = homes.WarnOfGrowth(snap, v)
 	}
+	if part.Risk == "" && state.Place != "" {
+		notes := []string{homes.DescribeSplitBackup(snap, v), homes.DescribeUnsavedWrites(snap, v), part.Note}
+		part.Note = strings.Join(slices.DeleteFunc(notes, func(note string) bool { return note == "" }), "; ")
+	}
 	return part
 }
 

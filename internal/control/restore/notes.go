@@ -3,7 +3,6 @@ package restore
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -71,17 +70,6 @@ func describeRepetition(records []*cluster.Volume) []string {
 	return nil
 }
 
-// RunsRedis reports whether a task listens on the port of Redis and its forks, whatever their images are called.
-func RunsRedis(t *cluster.Task) bool { return t.Serves(6379) }
-
-// MayLogWrites reports whether a service of Redis has a sign of the append-only file. A configuration file may turn
-// that on, so a command that names one is given the benefit of the doubt.
-func MayLogWrites(s *cluster.Service) bool {
-	c := s.Spec.TaskTemplate.ContainerSpec
-	settings := strings.ToLower(strings.Join(slices.Concat(c.Command, c.Args, c.Env), " "))
-	return strings.Contains(settings, "appendonly yes") || strings.Contains(settings, ".conf")
-}
-
 // describeUnsavedData returns the plan's notes on services whose files may be much older than the copy of their volume.
 func describeUnsavedData(snap *store.Snapshot, stack string, records []*cluster.Volume) (notes []string) {
 	var copied []string // while their programs ran
@@ -93,7 +81,7 @@ func describeUnsavedData(snap *store.Snapshot, stack string, records []*cluster.
 
 	for _, s := range snap.StackServices(stack) {
 		for t := range snap.TasksByService(s.ID) {
-			if RunsRedis(t) && !MayLogWrites(s) && slices.ContainsFunc(homes.Names(t), isAmong(copied)) {
+			if homes.IsRedisWithoutLog(snap, s) && slices.ContainsFunc(homes.Names(t), isAmong(copied)) {
 				notes = addSorted(notes, s.Spec.Name+" gets back only what it had saved to disk by then. "+
 					"Without appendonly, Redis may save as rarely as once an hour.")
 			}

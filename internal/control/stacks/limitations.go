@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // A plan names the promises that its stack does not get. This file has the causes and their wording, and the files
@@ -215,7 +216,7 @@ func (v *survey) adviseOnRewrittenFiles(services []string) string {
 		}
 
 		// The label covers all of a service's volumes, and would start an old database on upgraded files.
-		if !v.isDatabase(s) {
+		if !homes.IsDatabase(v.before, s) {
 			labeled = addSorted(labeled, s.Spec.Name)
 		}
 	}

@@ -408,3 +408,12 @@ func TestAMovedTagLimitsTheRollbackOfTheReleaseThatLeavesIt(t *testing.T) {
 		r.wantLimitations(r.planShowing("", pinnedPart("web", 2)), "rebuilt-tag [s_web] [rollback]")
 	})
 }
+
+func TestTheFirstPlanKnowsRedisByItsImage(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		out := r.planShowing("", pinnedPart("cache", 1, withImage("redis:7"), writingTo("s_data", "")))
+		if got := fmt.Sprint(out.Limitations); !strings.Contains(got, "unsaved-redis") {
+			r.Errorf("got %s, want unsaved-redis in it", got)
+		}
+	})
+}

@@ -2,7 +2,6 @@ package stacks
 
 import (
 	"net"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -10,7 +9,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/template"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -47,16 +45,10 @@ func (v *survey) checkData(specs rollout.Specs) {
 		if slices.ContainsFunc(s.Spec.TaskTemplate.ContainerSpec.Env, isOutside) {
 			v.add(causeExternalDatabase, s.Spec.Name, undoOfData)
 		}
-		if v.isRedisWithoutLog(s) {
+		if len(template.WrittenVolumes(&s.Spec)) > 0 && homes.IsRedisWithoutLog(v.before, s) {
 			v.add(causeUnsavedRedis, s.Spec.Name, undoOfData)
 		}
 	}
-}
-
-// isRedisWithoutLog reports whether a service keeps Redis's data in a volume, and has no sign of the append-only file.
-func (v *survey) isRedisWithoutLog(s *cluster.Service) bool {
-	return !restore.MayLogWrites(s) && len(template.WrittenVolumes(&s.Spec)) > 0 &&
-		slices.ContainsFunc(slices.Collect(v.before.TasksByService(s.ID)), restore.RunsRedis)
 }
 
 // listPromisesOnData returns what is lost if data to which the named services write has no checkpoint.
@@ -155,15 +147,4 @@ func (v *survey) listOwnHosts() map[string]bool {
 		hosts[strings.ToLower(name)], hosts["tasks."+strings.ToLower(name)] = true, true
 	}
 	return hosts
-}
-
-var databaseImage = regexp.MustCompile(`postgres|postgis|pgvector|timescale|mysql|mariadb|mongo|redis|valkey`)
-
-// isDatabase reports whether a service has the image of a well-known database, or has listened on the port of one.
-func (v *survey) isDatabase(s *cluster.Service) bool {
-	hasDatabasePort := func(t *cluster.Task) bool {
-		return slices.ContainsFunc(t.ListServedPorts(), control.IsDatabasePort)
-	}
-	return databaseImage.MatchString(path.Base(cluster.Repository(cluster.ImageOf(&s.Spec)))) ||
-		slices.ContainsFunc(slices.Collect(v.before.TasksByService(s.ID)), hasDatabasePort)
 }

@@ -5,7 +5,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -24,7 +23,7 @@ func listUncheckedSites(snap *store.Snapshot, stack string) (names []string) {
 			continue
 		}
 
-		mayServePages := func(port uint16) bool { return !control.IsDatabasePort(port) }
+		mayServePages := func(port uint16) bool { return !cluster.IsDatabasePort(port) }
 		if s.WantsEdge() || isProxied(snap, s) || slices.ContainsFunc(cluster.PublishedTargets(spec), mayServePages) {
 			names = addSorted(names, spec.Name)
 		}

@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // noteSetupJobs names the finished jobs that a rollout leaves alone, although it replaces a server that may hold their
@@ -58,7 +58,7 @@ func mayLoseWork(snap *store.Snapshot, job, server *cluster.Service, c *cluster.
 
 	// Redis keeps its users and settings in no volume. To a job with further dependencies, it is rather a cache.
 	image := cluster.Repository(cluster.ImageOf(&server.Spec))
-	if slices.ContainsFunc(slices.Collect(snap.TasksByService(server.ID)), restore.RunsRedis) {
+	if slices.ContainsFunc(slices.Collect(snap.TasksByService(server.ID)), homes.RunsRedis) {
 		if cluster.Repository(cluster.ImageOf(&job.Spec)) == image {
 			return true
 		}
@@ -68,7 +68,7 @@ func mayLoseWork(snap *store.Snapshot, job, server *cluster.Service, c *cluster.
 	}
 
 	// Other programs often keep nothing in a host folder, or in the VOLUME of their image.
-	isDatabase := (&survey{before: snap}).isDatabase(server)
+	isDatabase := homes.IsDatabase(snap, server)
 	hasData := false
 	for _, old := range server.Spec.TaskTemplate.ContainerSpec.Mounts {
 		isNamed := old.Type == mount.TypeVolume && !cluster.IsSlotVolume(server.Spec.Name, old)

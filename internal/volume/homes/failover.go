@@ -37,9 +37,13 @@ func DescribeFailover(snap *store.Snapshot, svc *cluster.Service) string {
 		return ""
 	}
 
-	line := fmt.Sprintf("fails over to a replica of its data (%s) once its node is down for %s, "+
-		"and may then lose about the last %s of writes", strings.Join(Names(next), ", "),
-		timespec.Format(after), timespec.Format(shortest))
+	line := fmt.Sprintf("fails over to a replica of its data (%s) once its node is down for %s, and may then lose ",
+		strings.Join(Names(next), ", "), timespec.Format(after))
+	if IsRedisWithoutLog(snap, svc) {
+		return line + unsavedByRedis
+	}
+
+	line += fmt.Sprintf("about the last %s of writes", timespec.Format(shortest))
 	if longest > shortest {
 		line += fmt.Sprintf(", or up to %s if the volume is large and busy", timespec.Format(longest))
 	}

@@ -23,7 +23,7 @@ func Warnings(snap *store.Snapshot, svc *cluster.Service) (warnings []string) {
 	}
 
 	if svc.FollowsData(snap.Swarm()) {
-		return warnOfPartialCopies(svc, records)
+		return append(warnOfPartialCopies(svc, records), warnOfSplitBackups(snap, svc)...)
 	}
 
 	for _, v := range records {

@@ -156,6 +156,9 @@ func printParts(w io.Writer, parts []shoalapi.BackupPart) {
 		if p.Warning != "" {
 			p.Note = cmp.Or(p.Note, "near its limit")
 		}
+		if p.Name != "" && p.Risk != "" && p.Note != "" { // a repository's risk must not hide what a backup lacks
+			p.Risk += "; " + p.Note
+		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", daemon.Printable(strings.TrimSpace(p.Kind+" "+p.Name)),
 			cmp.Or(p.Place, "-"), age(p.SavedAt), age(p.TestedAt), daemon.Printable(cmp.Or(p.Risk, p.Note, "ok")))
 	}
