@@ -15,12 +15,14 @@ import (
 )
 
 // updateStartsRun reports whether updating a job starts a new run. It normally does, as in Swarm, but if either spec
-// has a schedule only a forced update does.
-func updateStartsRun(old, spec *swarm.ServiceSpec) bool {
-	if !cluster.Scheduled(old) && !cluster.Scheduled(spec) {
+// has a schedule only a forced update does. A job that loses its schedule before its first run starts too, because
+// nothing else would ever start it.
+func updateStartsRun(old *cluster.Service, spec *swarm.ServiceSpec) bool {
+	hasRunOnSchedule := cluster.Scheduled(&old.Spec) && !old.JobStatus.LastExecution.IsZero()
+	if !hasRunOnSchedule && !cluster.Scheduled(spec) {
 		return true
 	}
-	return spec.TaskTemplate.ForceUpdate > old.TaskTemplate.ForceUpdate
+	return spec.TaskTemplate.ForceUpdate > old.Spec.TaskTemplate.ForceUpdate
 }
 
 // startNextRun starts a job's next run.

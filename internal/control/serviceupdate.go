@@ -193,7 +193,7 @@ func (m *Manager) updateService(
 			s.Spec = spec
 		}
 
-		if old.JobStatus != nil && updateStartsRun(&old.Spec, &s.Spec) {
+		if old.JobStatus != nil && updateStartsRun(old, &s.Spec) {
 			startNextRun(s, m.Store.Now())
 		}
 
