@@ -56,8 +56,14 @@ func (c *Cli) Err() *streams.Out {
 // Wrap applies the corrections to the commands under root.
 func (c *Cli) Wrap(root *cobra.Command) {
 	for _, group := range root.Commands() {
+		if group.Name() == "stop" {
+			c.warnOfReplacement(group)
+		}
+
 		for _, cmd := range group.Commands() {
 			switch group.Name() + " " + cmd.Name() {
+			case "container stop":
+				c.warnOfReplacement(cmd)
 			case "service create", "service scale", "service rollback":
 				c.wrapServiceChange(cmd)
 			case "service update":
