@@ -36,6 +36,31 @@ func TestFollowGitKeepsToTheGuards(t *testing.T) {
 	fl.waitPrints(1, "service ls", "swarm.alt/shop/web")
 }
 
+// TestFollowGitKeepsProfiles follows a stack that was deployed by hand with a profile.
+func TestFollowGitKeepsProfiles(t *testing.T) {
+	const compose = `x-all: &all {image: "hello:1", deploy: {update_config: {monitor: 1s}}}
+services:
+  web: *all
+  proxy: {<<: *all, profiles: [prod]}
+  extra: {<<: *all, profiles: [%s]}
+`
+	fl := newFollowLab(t, 1)
+	fl.createSecret("shop", "shop_git", gitToken)
+	first := fmt.Sprintf(compose, "always")
+	fl.shoal(1, "deploy", "-p", "shop", "-f", fl.writeFile("compose.yaml", first), "--profile", "prod")
+
+	fl.commit("shop", "Release", map[string]string{"compose.yaml": first})
+	fl.shoal(1, "stack", "follow", "--git", fl.url+"shop", "--ca", fl.caFile, "--secret", "shop_git",
+		"--profile", "always", "shop")
+	fl.waitPrints(1, "stack following shop", "commits neither update nor remove", "shop_proxy")
+
+	fl.commit("shop", "Turn extra off", map[string]string{"compose.yaml": fmt.Sprintf(compose, "never")})
+	fl.shoal(1, "stack", "sync", "shop")
+	if got := fl.shoal(1, "service", "ls"); !strings.Contains(got, "shop_proxy") || strings.Contains(got, "shop_extra") {
+		t.Errorf("got these services, want shop_proxy and not shop_extra:\n%s", got)
+	}
+}
+
 // TestFollowAMonorepo has a submodule that the stack reads, and another and a file in LFS that it does not.
 func TestFollowAMonorepo(t *testing.T) {
 	const pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:00\nsize 1\n"

@@ -77,6 +77,8 @@ type Submission struct {
 	Inputs *cluster.Inputs `json:",omitempty"`
 	// OmittedFiles names the files of [Stack.Source] that the client has in its folder, but has not read.
 	OmittedFiles []string `json:",omitempty"`
+	// AddedFiles names the override files that the client has found by itself, and the last deploy has left out.
+	AddedFiles []string `json:",omitempty"`
 	// MissingFiles has the paths of those [StackSource.IgnoredFiles] that the client's clone has never had.
 	MissingFiles []string `json:",omitempty"`
 	// LoopbackPorts is the user's choice among [Submitted.OpenDatabases]. The stack publishes these ports only on
@@ -242,6 +244,8 @@ type Stack struct {
 type StackSource struct {
 	// Files has the paths of the Compose files, as that deploy's client has named them.
 	Files []string `json:",omitempty"`
+	// UsesDefaultFiles means that nothing has named those files, so that an override file would have counted.
+	UsesDefaultFiles bool `json:",omitempty"`
 	// EnvFiles has the files with values for the placeholders, relative to the folder of the first Compose file.
 	EnvFiles []string `json:",omitempty"`
 	// IgnoredFiles names what Git ignores in the read-only copies of the project's folders, by source.

@@ -35,6 +35,16 @@ func OmittedFiles(paths []string) []Loss {
 	})
 }
 
+// AddedFiles returns the loss of a deploy whose search has found these override files, which the last deploy left out
+// by naming its files. They typically hold the settings for development.
+func AddedFiles(paths []string) []Loss {
+	return appendForNames(nil, paths, Loss{
+		Kind:   shoalapi.AllowOrigin,
+		Text:   "unlike the last deploy, this one also reads ",
+		Advice: "name the files that you mean with -f",
+	})
+}
+
 // MissingFiles returns the loss of a deploy whose clone lacks these deployed files because Git ignores them.
 func MissingFiles(paths []string) []Loss {
 	return appendForNames(nil, paths, Loss{
@@ -49,7 +59,8 @@ func compareInputs(before, after *Inventory) (found []Loss) {
 		return nil
 	}
 	if before.inputs != nil {
-		found = slices.Concat(findUnsetVariables(before.inputs, after.inputs), compareServiceEnvFiles(before, after))
+		found = slices.Concat(findUnsetVariables(before.inputs, after.inputs),
+			findFallbackToDotEnv(before.inputs, after.inputs), compareServiceEnvFiles(before, after))
 	}
 	found = append(found, findLocalAdditions(before, after)...)
 
@@ -177,18 +188,42 @@ func findUnsetVariables(before, after *cluster.Inputs) (found []Loss) {
 	})
 }
 
-// findMissingFile returns a file for interpolation that is no longer read, and that no other replaces, or "".
-func findMissingFile(before, after *cluster.Inputs) string {
-	list := func(in *cluster.Inputs) (paths []string) {
-		for _, f := range in.EnvFiles {
-			if !f.IsForServices {
-				paths = append(paths, f.Path)
-			}
-		}
-		return paths
+// findFallbackToDotEnv finds the variables that come from .env alone, although the last deploy has read other files.
+// Typically the user has forgotten --env-file, and .env has the values for development.
+func findFallbackToDotEnv(before, after *cluster.Inputs) []Loss {
+	isDotEnv := func(path string) bool { return path == cluster.DotEnv }
+	omitted := slices.DeleteFunc(listPlaceholderFiles(before), isDotEnv)
+	if len(omitted) == 0 || !slices.Equal(listPlaceholderFiles(after), []string{cluster.DotEnv}) {
+		return nil
 	}
 
-	had, has := list(before), list(after)
+	var names []string
+	for _, v := range after.Variables {
+		if v.Source == cluster.InputFromFile {
+			names = append(names, v.Name)
+		}
+	}
+	return appendForNames(nil, names, Loss{
+		Kind: shoalapi.AllowInputs,
+		Text: "unlike the last deploy, this one does not read " + text.ListSome(omitted, maxNames) +
+			", and takes from .env the values of ",
+		Advice: "repeat the last deploy's --env-file, or store the values with 'shoal env set'",
+	})
+}
+
+// listPlaceholderFiles returns the paths of the env files that supply values for interpolation.
+func listPlaceholderFiles(inputs *cluster.Inputs) (paths []string) {
+	for _, f := range inputs.EnvFiles {
+		if !f.IsForServices {
+			paths = append(paths, f.Path)
+		}
+	}
+	return paths
+}
+
+// findMissingFile returns a file for interpolation that is no longer read, and that no other replaces, or "".
+func findMissingFile(before, after *cluster.Inputs) string {
+	had, has := listPlaceholderFiles(before), listPlaceholderFiles(after)
 	for _, path := range had {
 		if len(has) < len(had) && !slices.Contains(has, path) {
 			return path

@@ -148,7 +148,7 @@ func describeSource(snap *store.Snapshot, stack *cluster.Stack, outcomes []clust
 	}
 
 	inputs := cmp.Or(stack.InputsInForce(), &cluster.Inputs{})
-	source.IgnoredFiles = inputs.IgnoredFiles
+	source.IgnoredFiles, source.UsesDefaultFiles = inputs.IgnoredFiles, inputs.UsesDefaultFiles
 	for _, file := range inputs.EnvFiles {
 		if !file.IsForServices {
 			source.EnvFiles = append(source.EnvFiles, file.Path)

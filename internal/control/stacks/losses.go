@@ -108,6 +108,7 @@ func (d draft) checkLosses(
 	isOlderClient := sub.cause.IsDeploy() && sub.Inputs == nil
 	mayLackMounts := d.m.IsFork() && (sub.IsUnfinished || isOlderClient)
 	found := append(losses.OmittedFiles(sub.OmittedFiles), losses.MissingFiles(sub.MissingFiles)...)
+	found = append(found, losses.AddedFiles(sub.AddedFiles)...)
 	found = append(found, losses.Compare(losses.Derive(had), losses.Derive(has))...)
 	found = append(found, byHand.findReopened(deployed, specs)...)
 	found = append(found, d.findLockouts(ctx, sub, before)...)
@@ -181,7 +182,7 @@ func (d draft) recordInputs(sub *submission, stack *cluster.Stack, inForce *clus
 	}
 	if next != nil && !d.snapshot().ManagersSupport(cluster.Level8) {
 		next = new(*next)
-		next.IgnoredFiles = nil
+		next.IgnoredFiles, next.UsesDefaultFiles = nil, false
 	}
 	if encoded, _ := json.Marshal(next); len(encoded) > maxInputsSize { // it is plain data
 		sub.warn("the names of the stack's variables exceed %d KB, so the next deploy cannot notice a missing one",

@@ -166,6 +166,7 @@ func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Sub
 
 	sub.Inputs = d.describeInputs()
 	sub.OmittedFiles = append(d.stack.ListOmitted(d.state.Source.Files), d.ignoredFiles...)
+	sub.AddedFiles = d.opts.Compose.ListAddedOverrides(d.state.Source)
 	sub.MissingFiles = d.ignoredInCopies.Missing
 	result, err = d.post(ctx, shoalapi.PathStackRevisions, sub)
 	if err != nil {

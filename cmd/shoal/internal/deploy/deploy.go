@@ -93,6 +93,8 @@ type Deployment struct {
 
 	pending map[string]pendingImage // by the service's full name
 	spared  []string                // the services that a prune keeps; see planOrphans
+	// disabled has the services that a commit has moved into an inactive profile; see spareProfiles.
+	disabled []string
 
 	skippedMigrations map[string][]string // see findSkippedMigrations
 }
@@ -138,8 +140,8 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 // Load reads the files, and checks them against what is deployed. It changes nothing, but opens a preview.
 func (d *Deployment) Load(ctx context.Context) error {
 	return d.runMasked(ctx, d.findFiles, d.startFindingOrigin, d.openPreview, d.readFiles, d.fitPreview, d.checkDeployed,
-		d.scaleServices, d.recordReading, d.planCopies, d.selectServices, d.planOrphans, d.readPending,
-		d.findIgnoredFiles, d.compareIgnoredInCopies)
+		d.scaleServices, d.recordReading, d.planCopies, d.selectServices, d.planOrphans, d.spareProfiles,
+		d.readPending, d.findIgnoredFiles, d.compareIgnoredInCopies)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.

@@ -101,6 +101,10 @@ func CheckOrigin(ctx context.Context, cli command.Cli, name, file string) error 
 func (d *Deployment) describeInputs() *cluster.Inputs {
 	inputs := d.stack.Inputs()
 	inputs.Origin, inputs.IgnoredFiles = d.opts.Origin, d.ignoredInCopies.Names
+	inputs.UsesDefaultFiles = d.opts.Compose.UsesDefaultFiles()
+	if d.opts.HasNoFolder { // a change of variables or an edit in the console keeps the last deploy's choice
+		inputs.UsesDefaultFiles = d.state.Source.UsesDefaultFiles
+	}
 	if d.awaitOrigin != nil {
 		inputs.Origin = d.awaitOrigin()
 	}

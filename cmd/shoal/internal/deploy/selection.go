@@ -109,7 +109,8 @@ func (d *Deployment) listKept() (names []string) {
 
 	for _, key := range d.stack.Outline().Keys("services") {
 		name := d.stack.Name + "_" + key
-		if !slices.ContainsFunc(d.stack.Services, func(s swarm.ServiceSpec) bool { return s.Name == name }) {
+		isSubmitted := slices.ContainsFunc(d.stack.Services, func(s swarm.ServiceSpec) bool { return s.Name == name })
+		if !isSubmitted && !slices.Contains(d.disabled, name) {
 			names = append(names, name)
 		}
 	}

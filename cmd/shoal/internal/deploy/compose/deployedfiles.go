@@ -96,6 +96,46 @@ func (s *Stack) ListOmitted(deployed []string) (omitted []string) {
 	return omitted
 }
 
+// UsesDefaultFiles reports whether [FindProject] has chosen the Compose files by their default names.
+func (o *Options) UsesDefaultFiles() bool {
+	return o.search != nil && !o.search.isNamedByDotEnv && o.search.found == nil
+}
+
+// ListAddedOverrides returns the override files that [FindProject] has found, if the last deploy has named its files
+// and none of them is one.
+func (o *Options) ListAddedOverrides(last shoalapi.StackSource) (added []string) {
+	isOverride := func(name string) bool {
+		return slices.Contains(overrideFiles, name[strings.LastIndexAny(name, `/\`)+1:])
+	}
+	hasLeftOut := len(last.Files) > 0 && !last.UsesDefaultFiles && !slices.ContainsFunc(last.Files, isOverride)
+	if !hasLeftOut || !o.UsesDefaultFiles() {
+		return nil
+	}
+
+	for _, name := range o.Files {
+		if isOverride(name) {
+			added = append(added, filepath.ToSlash(name))
+		}
+	}
+	return added
+}
+
+// ListActiveServices returns the services of the files that no inactive profile leaves out, even if the files have
+// errors. It returns none if they cannot be read.
+func ListActiveServices(opts Options) (names []string) {
+	a, err := readFiles(opts)
+	if err != nil {
+		return nil
+	}
+
+	for name := range mappingAt(a.resolved, "services") {
+		if _, isDisabled := a.disabled[name]; !isDisabled {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // UseDeployed replaces what [FindProject] has found with what the last deploy has read. It changes nothing, and returns
 // false, if this folder lacks one of those Compose files. What a flag or the shell has named stays.
 func (o *Options) UseDeployed(last shoalapi.StackSource) bool {
