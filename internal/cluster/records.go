@@ -156,7 +156,7 @@ type Task struct {
 	HostPorts []swarm.PortConfig `json:",omitempty"`
 	// Access holds the service's host access as of the task's creation.
 	Access *Access `json:",omitempty"`
-	// Attempt counts the restarts in this slot since its last update. It is 0 for the first task.
+	// Attempt counts the restarts in this slot since its last update or sleep. It is 0 for the first task.
 	Attempt uint64 `json:",omitempty"`
 	// RunningAt and EndedAt are when the task was first reported running and terminal, in swarm time, or zero until
 	// then. Status.Timestamp, by contrast, uses the node's clock and covers only the latest state.

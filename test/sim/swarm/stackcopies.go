@@ -74,27 +74,39 @@ const sessionFile = "session"
 
 // checkContainerFiles checks that web still has its file unless a person or a fault may have replaced its container.
 func (u *stackUser) checkContainerFiles(v verdict) {
+	isWeb := func(p *appProcess) bool { return p.service == "web" && p.isServer() }
+	running := u.listRunning(isWeb)
+	hasStarted := slices.ContainsFunc(u.listStarted()[v.firstStart:], isWeb)
+	hasSleptThrough := len(running) == 0 && !hasStarted && !v.wasBlocked && !u.isBlocked()
+
 	leavesContainers := func(in *invocation) bool {
+		if in.is("node reboot") { // the node is back before anybody needs web
+			return hasSleptThrough && in.err == nil
+		}
 		return in.is("stack sleep", "stack wake", "stack maintenance", "stack protect", "system prune",
 			"container prune", "image prune", "network prune", "volume prune", "volume backup", "status")
 	}
 
 	mayReplace := slices.ContainsFunc(v.clients, func(in *invocation) bool { return !leavesContainers(in) })
-	if mayReplace || v.hasFault || v.hasBadCode || v.hasNewRevision() {
+	hasFault := u.memory.now.hasFault // the verdict also counts a reboot
+	if mayReplace || hasFault || v.hasBadCode || v.hasNewRevision() {
 		u.memory.hasLeftFile = false
 	}
 
-	running := u.listRunning(func(p *appProcess) bool { return p.service == "web" && p.isServer() })
 	if !u.app.has(containerFiles) || len(running) != 1 {
 		return
 	}
 
-	web := running[0]
+	web, earlier := running[0], u.memory.lastWeb
+	u.memory.lastWeb = web
 	if _, err := web.engine.StatFile(context.Background(), web.id, "/"+sessionFile); err == nil {
 		u.memory.hasLeftFile = true
 		return
 	}
-	if u.memory.hasLeftFile {
+
+	// A simulated host boots with an empty engine, so after a reboot it is enough that web is back on that host.
+	isBackOnHost := earlier != nil && web.host == earlier.host && web.engine != earlier.engine
+	if u.memory.hasLeftFile && !isBackOnHost {
 		u.reportf(ruleFiles, "web has lost the files in its container, and nobody has replaced it")
 	}
 

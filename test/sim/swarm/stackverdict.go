@@ -43,6 +43,9 @@ type stackMemory struct {
 	hasLeftFile   bool // in web's container
 	servesConsole bool
 
+	// lastWeb is the process in whose container the file was last looked for.
+	lastWeb *appProcess
+
 	// The step "remember" sets these.
 	remembered      serving
 	rememberedSpecs stackFields

@@ -420,6 +420,10 @@ func (b *planBuilder) mayRestart(s *slot) bool {
 	oldestFirst := func(a, b *cluster.Task) int { return a.CreatedAt.Compare(b.CreatedAt) }
 	var restarts, lastAttempt uint64
 	for _, t := range slices.SortedFunc(slices.Values(s.tasks), oldestFirst) {
+		if t.Resumes && t.Attempt == 0 { // see putToSleep
+			restarts = 0
+		}
+
 		isRestart := t.Attempt > first && t.Attempt != lastAttempt // evictTask repeats the number
 		if isRestart && t.CreatedAt.After(b.env.Now.Add(-*policy.Window)) {
 			restarts++

@@ -51,7 +51,8 @@ func (b *planBuilder) awaitsWake(active []*slot) bool {
 }
 
 // putToSleep replaces the slot's task by one that waits, once the services that depend on it have stopped. That is no
-// restart, so it counts no attempt and ignores the restart policy.
+// restart, so it ignores the restart policy. The attempts count from 0 again, as after a stop and a start. Otherwise a
+// program that exits once at each wake, because its database is not ready yet, would use them up.
 func (b *planBuilder) putToSleep(s *slot) {
 	if b.mayWaitForStack() && b.hasRunningDependents() {
 		return
@@ -67,9 +68,7 @@ func (b *planBuilder) putToSleep(s *slot) {
 		}
 	}
 
-	t := b.newTask(s.slotID)
-	t.Attempt = s.current.Attempt
-	b.replaceTask(s, t, "its stack falls asleep")
+	b.replaceTask(s, b.newTask(s.slotID), "its stack falls asleep")
 }
 
 // renewSleepingTask replaces a prepared task that would not resume the slot's stopped container, and reports whether it
@@ -114,10 +113,14 @@ func (b *planBuilder) returnToFiles(s *slot) bool {
 		return false
 	}
 
-	// The scheduler may still refuse the node, so there is only one try for each change of the node.
 	n, exists := b.snap.Node(source.NodeID)
-	isBack := exists && n.UpdatedAt.After(cur.CreatedAt) && n.Status.State == swarm.NodeStateReady
-	if !isBack || n.Spec.Availability != swarm.NodeAvailabilityActive {
+	if !exists || n.Status.State != swarm.NodeStateReady || n.Spec.Availability != swarm.NodeAvailabilityActive {
+		return false
+	}
+
+	// The scheduler may still refuse the node, so there is only one try for each change of the node. The claim was
+	// written with the task. UpdatedAt would not do, since a node that comes back changes only its state.
+	if s.claim == nil || max(n.Version.Index, n.StateVersion) <= s.claim.Version.Index {
 		return false
 	}
 

@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/sleep"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/service"
@@ -23,7 +24,7 @@ type sleeper struct {
 const firstContainer = "0123456789abcdef"
 
 // newSleeper returns a swarm without a task history, whose one replica has fallen asleep.
-func newSleeper(t *testing.T) sleeper {
+func newSleeper(t *testing.T, changes ...func(*cluster.Service)) sleeper {
 	s := sleeper{Swarm: plantest.New(t)}
 	record := &cluster.Swarm{}
 	record.Spec.Orchestration.TaskHistoryRetentionLimit = new(int64(0))
@@ -32,6 +33,9 @@ func newSleeper(t *testing.T) sleeper {
 	s.Service("web", 1, func(v *cluster.Service) {
 		v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelSleepAfter: "1m"}
 		v.Spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
+		for _, change := range changes {
+			change(v)
+		}
 	})
 	s.settle()
 
@@ -135,12 +139,54 @@ func TestCrashesOnWakingNeverCostTheFiles(t *testing.T) {
 	}
 }
 
+func TestEachWakeHasAllAttempts(t *testing.T) {
+	for _, window := range []time.Duration{0, time.Hour} {
+		s := newSleeper(t, func(v *cluster.Service) {
+			v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{MaxAttempts: new(uint64(2)), Window: &window}
+		})
+		wantRestart := func(when string, want bool) {
+			t.Helper()
+			s.run("b" + firstContainer)
+			s.end(s.current().ID, swarm.TaskStateFailed, "")
+			s.settle()
+			if got := s.current().WantsToRun(); got != want {
+				t.Fatalf("window %s, %s: got a restart: %v, want %v", window, when, got, want)
+			}
+		}
+
+		for n := range 4 {
+			s.enter("")
+			wantRestart(fmt.Sprint("wake ", n+1), true)
+
+			running := s.current().ID
+			s.run("c" + firstContainer)
+			s.enter(sleep.Asleep)
+			s.end(running, swarm.TaskStateShutdown, "shutdown")
+		}
+
+		s.enter("")
+		wantRestart("the first crash in a row", true)
+		wantRestart("the second crash in a row", true)
+		wantRestart("the third crash in a row", false)
+	}
+}
+
 func TestASleeperReturnsToTheNodeWithItsFiles(t *testing.T) {
 	s := newSleeper(t)
 	s.Node("n2")
 	setState := func(state swarm.NodeState) {
 		s.Now = s.Now.Add(time.Minute)
-		plantest.Change(s.Swarm, "n1", func(n *cluster.Node) { n.Status.State = state })
+		n := cluster.ShallowCopy(plantest.Get[*cluster.Node](s.Swarm, "n1"))
+		n.Status.State = state
+
+		// Like package liveness, this leaves the node's UpdatedAt alone.
+		_, err := s.Store.Update(t.Context(), func(tx *store.Tx) error {
+			tx.Write(store.PutState(n))
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
 		s.settle()
 	}
 	placeElsewhere := func() string {
