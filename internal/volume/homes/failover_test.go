@@ -70,3 +70,21 @@ func TestASleepingVolumeWasLastUsedWhenItsTaskEnded(t *testing.T) {
 		t.Errorf("got %s, want %s", got, stoppedAt)
 	}
 }
+
+func TestAStoppedVolumeWasLastUsedWhenItsTaskEnded(t *testing.T) {
+	w := newWorld(t)
+	w.record("a", "data", usedBy("db", 1))
+	w.update("db", func(s *cluster.Service) { s.Spec.Mode.Replicated.Replicas = new(uint64(0)) })
+
+	// The record of a removed task may be deleted as soon as the task has ended.
+	got := homes.FindLastUse(w.snapshot(), w.volume("a:data"))
+	if least := w.Now.Add(10 * time.Second); got.Before(least) {
+		t.Errorf("without a task: got %s, want the end of the grace period at %s or later", got, least)
+	}
+
+	stoppedAt := w.Now.Add(time.Second)
+	w.run("db", 1, "a", ended, func(t *cluster.Task) { t.EndedAt = stoppedAt })
+	if got := homes.FindLastUse(w.snapshot(), w.volume("a:data")); !got.Equal(stoppedAt) {
+		t.Errorf("got %s, want %s", got, stoppedAt)
+	}
+}

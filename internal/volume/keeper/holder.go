@@ -154,7 +154,7 @@ func (c *copyHolder) untilDue() time.Duration {
 		return 0
 	}
 
-	// After a failover, the new code would run on the old schema, or a sleeping stack would lack its last writes.
+	// After a failover, the new code would run on the old schema, or a stopped stack would lack its last writes.
 	for _, change := range []time.Time{c.orders.MigratedAt, c.keeper.latestRecords()[c.orders.ID].UsedUntil} {
 		if report.CopiedAt.Before(change) && change.Before(c.keeper.cfg.Now()) {
 			return 0
