@@ -228,7 +228,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	g.Go(func() error { return a.watchPeers(ctx) })
 	g.Go(func() error { return a.measureTasks(ctx) })
 	g.Go(func() error { return a.keeper.run(ctx) })
-	g.Go(func() error { return a.watchContainerStarts(ctx) })
+	g.Go(func() error { return a.watchContainers(ctx) })
 
 	err = g.Wait()
 	a.runnerGroup.Wait()

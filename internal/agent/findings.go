@@ -108,7 +108,7 @@ func (r *runner) reportRechecked(request uint32) {
 	defer r.mu.Unlock()
 
 	r.diagnosis.rechecked = request
-	if r.status.State == swarm.TaskStateRunning {
+	if r.status.State == swarm.TaskStateRunning && !isPause(r.diagnosis.finding) {
 		r.diagnosis.finding = nil
 	}
 

@@ -45,6 +45,7 @@ type monitor struct {
 	missedPort bool      // the previous check found that a port had lost its listener
 	worksSince time.Time // see hasWaitedForExpectedPorts
 	hasScanned bool      // the present request for a scan is answered
+	isPaused   bool      // by a user
 	stopReason string    // why the monitor has stopped the container
 }
 
@@ -78,6 +79,7 @@ func (m *monitor) run(ctx context.Context) {
 		m.startedAt = m.startedAt.Add(-max(time.Since(at), 0))
 	}
 
+	m.isPaused = m.info.State.Paused
 	m.followHealth(ctx)
 	for ctx.Err() == nil {
 		t, _, changed := r.watchTask()
@@ -113,6 +115,8 @@ func (m *monitor) waitForNextCheck(ctx context.Context, taskChanged <-chan struc
 		m.health.setStatus(status)
 	case result := <-m.health.probe:
 		m.health.finishProbe(result)
+	case <-m.runner.pauseChanged:
+		m.readPause(ctx)
 	case <-taskChanged:
 	case <-due:
 	case <-ctx.Done():
@@ -251,9 +255,12 @@ func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 	m.watchSettling(ctx, t)
 
 	reported := r.currentDiagnosis()
-	if t.Recheck <= reported.rechecked {
+	switch {
+	case m.isPaused:
+		m.updateFinding(newFinding(cluster.FindingPaused, "has a paused task"))
+	case t.Recheck <= reported.rechecked, isPause(reported.finding):
 		m.updateFinding(nil)
-	} else if m.health.hasProbedSinceRecheck() {
+	case m.health.hasProbedSinceRecheck():
 		m.updateFinding(m.health.finding())
 	}
 

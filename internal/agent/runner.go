@@ -56,6 +56,8 @@ type runner struct {
 
 	hasStarted atomic.Bool   // this daemon has seen its container run
 	stopped    chan struct{} // closed once the task has ended and its container has exited
+
+	pauseChanged chan struct{} // has room for one signal; see notifyPaused
 }
 
 func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *runner {
@@ -72,6 +74,8 @@ func newRunner(a *Agent, t *cluster.Task, version uint64, containerID string) *r
 		containerID: containerID,
 		changed:     make(chan struct{}),
 		stopped:     make(chan struct{}),
+
+		pauseChanged: make(chan struct{}, 1),
 	}
 }
 
@@ -174,11 +178,16 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	if cluster.Terminal(state) {
 		ports = swarm.PortStatus{} // the host ports have been released
 		r.diagnosis.stop = ""
+		if isPause(r.diagnosis.finding) {
+			r.diagnosis.finding = nil
+		}
 	}
 
 	if state == swarm.TaskStateRunning && r.status.State != state {
 		// These said why the task was not ready.
-		r.diagnosis.finding = nil
+		if !isPause(r.diagnosis.finding) {
+			r.diagnosis.finding = nil
+		}
 		clearIdleness(&r.diagnosis.startup)
 	}
 

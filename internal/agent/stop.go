@@ -125,7 +125,8 @@ func hasInit(t *cluster.Task) bool {
 
 // reportKill notes if a program of the task did not stop by itself, unless the task has a more telling finding.
 func (r *runner) reportKill(o stopOutcome) {
-	if r.state() == swarm.TaskStateRunning && r.currentDiagnosis().finding == nil {
+	finding := r.currentDiagnosis().finding
+	if r.state() == swarm.TaskStateRunning && (finding == nil || isPause(finding)) {
 		r.reportFinding(explainKill(r.currentTask(), o))
 	}
 }

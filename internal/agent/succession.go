@@ -228,26 +228,32 @@ func sharesStorage(a, b *cluster.Task) bool {
 	return false
 }
 
-// watchContainerStarts notifies runners when their containers start, until ctx is done.
-func (a *Agent) watchContainerStarts(ctx context.Context) error {
+// watchContainers notifies runners when their containers start, or are paused or unpaused, until ctx is done.
+func (a *Agent) watchContainers(ctx context.Context) error {
 	for {
 		events := a.cfg.Engine.Events(ctx)
 
-		// Any container may have started while there was no subscription.
+		// Any container may have changed while there was no subscription.
 		a.mu.Lock()
 		for _, r := range a.runners {
 			r.notifyStarted()
+			r.notifyPaused()
 		}
 		a.mu.Unlock()
 
 		for e := range events {
-			if e.Type != "container" || e.Action != "start" {
+			if e.Type != "container" {
 				continue
 			}
 
 			a.mu.Lock()
 			if r := a.runners[e.Attributes[labelTaskID]]; r != nil {
-				r.notifyStarted()
+				switch e.Action {
+				case "start":
+					r.notifyStarted()
+				case "pause", "unpause":
+					r.notifyPaused()
+				}
 			}
 			a.mu.Unlock()
 		}

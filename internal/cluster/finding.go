@@ -34,6 +34,7 @@ const (
 	FindingPlatform     FindingKind = "platform"   // the image was built for another CPU or operating system
 	FindingImage        FindingKind = "image"      // the image cannot be pulled
 	FindingKilled       FindingKind = "killed"     // the program did not stop within its grace period
+	FindingPaused       FindingKind = "paused"     // a user has paused the container of a running task
 )
 
 // IsPermanent reports whether every further task with the same spec will fail in the same way, so that waiting is of

@@ -76,6 +76,8 @@ func judgeStandingWith(snap Evidence, s *cluster.Service, in intent.Intent, now 
 
 		isStuck := false
 		switch {
+		case isPausedByUser(running):
+			isStuck = true
 		case running != nil:
 			st.Running++
 		case slot.isExcused(snap, s, now):
@@ -91,7 +93,10 @@ func judgeStandingWith(snap Evidence, s *cluster.Service, in intent.Intent, now 
 
 		st.Wanted++
 		if isStuck && !st.IsStuck {
-			st.IsStuck, st.StuckSince = true, findLackTime(snap, slot.FindCause())
+			st.IsStuck = true
+			if running == nil { // no record says when a pause began
+				st.StuckSince = findLackTime(snap, slot.FindCause())
+			}
 		}
 	}
 
@@ -245,6 +250,11 @@ func (s Slot) isStuck(snap Records, starts startClock, patience time.Duration) b
 	hasProblem := t.Status.Err != "" || (t.Finding != nil && !starts.hasEarlyFinding(t))
 	isLate := starts.now.Sub(DueAt(t)) >= max(patience, starts.usual)
 	return t.Ended() || t.Attempt > 0 || hasProblem || isOnDownNode(snap, t) || isLate
+}
+
+// isPausedByUser reports whether a task, which may be nil, runs in a paused container.
+func isPausedByUser(t *cluster.Task) bool {
+	return t != nil && t.Finding != nil && t.Finding.Kind == cluster.FindingPaused
 }
 
 func findLackTime(snap Records, t *cluster.Task) time.Time {

@@ -25,6 +25,11 @@ func hasOwnCause(t *cluster.Task) bool {
 // checkSlot adds why a slot has no task that serves, or why its next task does not take over.
 func (d *diagnosis) checkSlot(slot Slot) {
 	newest, running := slot[0], slot.FindRunning(d.snap)
+	if isPausedByUser(running) {
+		name := TaskName(d.snap, running)
+		message := fmt.Sprintf("%s is paused: run 'shoal unpause %s'", name, name)
+		d.addForTask(running, cluster.Finding{Kind: cluster.FindingPaused, Message: message})
+	}
 	if running != nil && !d.starts.hasYetToListen(running) {
 		d.checkSockets(running)
 	}

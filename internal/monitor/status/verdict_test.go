@@ -102,6 +102,18 @@ func TestATaskFromABackupDoesNotCountAsRunning(t *testing.T) {
 	s.expectDown(true)
 }
 
+func TestAPausedTaskDoesNotServe(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateRunning, s.runsNow, hasFinding(cluster.FindingPaused, "is paused"))
+	s.addTask(2, swarm.TaskStateRunning, s.runsNow)
+	s.expectPlainVerdict("degraded, degraded: has 1 of 2 tasks: web.1 is paused: run 'shoal unpause web.1'")
+
+	s.addTask(2, swarm.TaskStateRunning, s.runsNow, hasFinding(cluster.FindingPaused, "is paused"))
+	s.expect("paused: web.1 is paused", "paused: web.2 is paused")
+	s.expectPlainVerdict("down, down: has 0 of 2 tasks")
+	s.expectDown(true)
+}
+
 func TestASlowProgramGetsTwiceItsLastStart(t *testing.T) {
 	s := newSingleSite(t)
 	s.addTask(1, swarm.TaskStateShutdown, func(t *cluster.Task) { t.RunningAt = s.Now.Add(100 * time.Second) })

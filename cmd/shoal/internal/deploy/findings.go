@@ -216,5 +216,5 @@ func hadFinding(services []shoalapi.StackService, name string, f cluster.Finding
 // lastingKinds lists the findings that hold although all tasks run.
 var lastingKinds = []cluster.FindingKind{
 	cluster.FindingLoopback, cluster.FindingWrongPort, cluster.FindingNotListening, cluster.FindingIdlePort,
-	cluster.FindingCertificate, cluster.FindingNoAddress, cluster.FindingWarning,
+	cluster.FindingCertificate, cluster.FindingNoAddress, cluster.FindingWarning, cluster.FindingPaused,
 }

@@ -238,6 +238,18 @@ func (s *Survey) IsDone(name string) bool {
 	})
 }
 
+// ListPauses returns the findings about the paused tasks of the named service.
+func (s *Survey) ListPauses(name string) (pauses []cluster.Finding) {
+	for _, service := range s.Services {
+		for _, f := range service.Findings {
+			if service.Name == name && f.Kind == cluster.FindingPaused {
+				pauses = append(pauses, f)
+			}
+		}
+	}
+	return pauses
+}
+
 // HasExited reports whether all tasks of the named service have ended, and its restart policy replaces none of them.
 func (s *Survey) HasExited(name string) bool {
 	service := s.services[name]

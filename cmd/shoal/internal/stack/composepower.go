@@ -155,6 +155,10 @@ func (p *project) start(ctx context.Context, services []swarm.Service) error {
 	}
 
 	return p.bringUp(ctx, services, func(s swarm.Service) error {
+		for _, f := range survey.ListPauses(s.Spec.Name) {
+			fmt.Fprintln(p.cli.Err(), "WARNING:", f)
+		}
+
 		// A manager before 0.5 would run the service's hooks again.
 		isDown := survey.HasExited(s.Spec.Name) || survey.HasFailedStart(s.Spec.Name)
 		if !survey.SupportsSafeDeploys || !isDown {

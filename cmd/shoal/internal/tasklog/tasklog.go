@@ -68,7 +68,8 @@ func ReadCause(ctx context.Context, api client.APIClient, findings []cluster.Fin
 
 // Explains reports whether a finding is about a task whose log may say more.
 func Explains(f cluster.Finding) bool {
-	return f.TaskID != "" && f.Kind != cluster.FindingNodeDown && f.Kind != cluster.FindingKilled
+	isFromOutside := f.Kind == cluster.FindingNodeDown || f.Kind == cluster.FindingPaused
+	return f.TaskID != "" && !isFromOutside && f.Kind != cluster.FindingKilled
 }
 
 // readTail returns the last lines of a log. isWhole is false if they are too long, so that their end is missing.
