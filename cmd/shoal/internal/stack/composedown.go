@@ -169,7 +169,8 @@ func (p *project) chooseVolumes(ctx context.Context) ([]volume.OnNode, error) {
 var slotInVolumeName = regexp.MustCompile(`^\.(\d+|[0-9a-z]{25})\.[^@]+$`)
 
 // matchOwnVolumes returns a test for the named volumes and the slot volumes of the services in a stack's files. It
-// fails for a volume that any service mounts as an external one, or from outside the stack.
+// fails for a volume that any service mounts as an external one, or from outside the stack, and for an anchor: the
+// host folder stays, so the swarm must remember its node.
 func matchOwnVolumes(stack string, inFiles []swarm.ServiceSpec, running []swarm.Service) func(name string) bool {
 	specs := slices.Clone(inFiles)
 	for _, s := range running {
@@ -194,7 +195,7 @@ func matchOwnVolumes(stack string, inFiles []swarm.ServiceSpec, running []swarm.
 			rest, isOfService := strings.CutPrefix(name, s.Name)
 			return isOfService && slotInVolumeName.MatchString(rest)
 		})
-		return (named[name] || isOfSlot) && !foreign[name]
+		return (named[name] || isOfSlot) && !foreign[name] && !cluster.IsAnchor(name)
 	}
 }
 

@@ -22,7 +22,8 @@ func TestDownDeletesOnlyTheProjectsVolumes(t *testing.T) {
 		return spec
 	}
 
-	inFiles := newSpec("shop", "shop_external", "shop_data", "shop_lent", "common")
+	anchor := cluster.AnchorName("shop", "/srv")
+	inFiles := newSpec("shop", "shop_external", "shop_data", "shop_lent", "common", anchor)
 	isOwn := matchOwnVolumes("shop", []swarm.ServiceSpec{inFiles}, []swarm.Service{
 		{Spec: newSpec("shop", "", "shop_data", "shop_bind-uploads", "shop_external")},
 		{Spec: newSpec("blog", "shop_lent", "common")},
@@ -38,6 +39,7 @@ func TestDownDeletesOnlyTheProjectsVolumes(t *testing.T) {
 		"shop_external":             false,
 		"shop_lent":                 false,
 		"common":                    false,
+		anchor:                      false,
 	} {
 		if got := isOwn(name); got != want {
 			t.Errorf("%s is deleted: got %t, want %t", name, got, want)
