@@ -159,7 +159,9 @@ func (s *service) writesAt(target string, l location) bool {
 func findLeftoverWriter(s *service, target string, after *Inventory) []Loss {
 	l := s.data[target].location
 	for _, left := range after.services {
-		if left.isLeftover && !left.isStopped() && left.writesAt(target, l) {
+		// Such as a tool with volumes_from, which `compose run` deploys without replicas.
+		isIdleTool := s.isStopped() && !doors.MayRunSameProgram(s.spec, left.spec)
+		if left.isLeftover && !left.isStopped() && !isIdleTool && left.writesAt(target, l) {
 			return []Loss{{
 				Text: fmt.Sprintf("the new service %s would write to %s beside %s, which is not part of this deploy",
 					s.name, l, left.name),

@@ -61,6 +61,8 @@ func addSetting(spec *swarm.ServiceSpec, word string) {
 		c.Mounts = append(c.Mounts, m)
 	case key == "image":
 		c.Image = value
+	case word == "replicas=0":
+		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64(0))}
 	case key == "secret":
 		file := &swarm.SecretReferenceFileTarget{Name: "pw"}
 		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretID: value, SecretName: "s_pw", File: file})
@@ -122,6 +124,8 @@ func TestCompareSpecs(t *testing.T) {
 		{"a removed second user", "s_db v:/d; s_job v:/e", "s_db v:/d", ""},
 		{"a renamed service", "s_db v:/d", "s_pg v:/d", ""},
 		{"the same without --prune", "s_db v:/d", "s_db? v:/d; s_pg v:/d", "!"},
+		{"the same for a command", "s_db v:/d", "s_db? v:/d; s_pg v:/d replicas=0", "!"},
+		{"a tool for a command", "s_db v:/d", "s_db? v:/d; s_tar v:/d image=tar replicas=0", ""},
 		{"the same with a VOLUME", "s_db :/d", "s_pg :/d", "new-paths!"},
 		{"the same, built", "s_db :/d" + built("db", "1"), "s_pg :/d" + built("pg", "1"), "new-paths!"},
 		{"the same, built anew", "s_db :/d" + built("db", "1"), "s_pg :/d" + built("pg", "2"), "data"},
