@@ -28,7 +28,7 @@ const maxPlans = 3
 // Apply submits the stack. The swarm takes all of it or nothing.
 func (d *Deployment) Apply(ctx context.Context) error {
 	warnAboutOldVolumes(ctx, d.cli.Cli, d.warnings, d.stack) // a dry run's copy has no volumes
-	if err := d.adoptExternalVolumes(ctx); err != nil {
+	if err := d.adoptVolumes(ctx); err != nil {
 		return err
 	}
 

@@ -64,7 +64,7 @@ type Deployment struct {
 	isNewPreview    bool
 	parentLosesData bool // see checkParent
 
-	adoptions []cluster.VolumeRequest // see adoptExternalVolumes
+	adoptions []cluster.VolumeRequest // see adoptVolumes
 
 	noProject        error // applies unless the swarm names the files
 	missingVariables []string
@@ -147,8 +147,9 @@ func (d *Deployment) Load(ctx context.Context) error {
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(d.runMasked(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
-		d.awaitData, d.checkExternalVolumes, d.buildImages, d.setTmpfsModes, d.sendCopies, d.warnOfProductionValues,
-		d.warnOfSkippedMigrations, d.warnOfStaleEnvMounts, d.warnOfBalancerDelay, d.checkPlan, d.suggestImport))
+		d.awaitData, d.checkExternalVolumes, d.findImportedVolumes, d.buildImages, d.setTmpfsModes, d.sendCopies,
+		d.warnOfProductionValues, d.warnOfSkippedMigrations, d.warnOfStaleEnvMounts, d.warnOfBalancerDelay,
+		d.checkPlan, d.suggestImport))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.

@@ -33,20 +33,12 @@ func (d *Deployment) checkExternalVolumes(ctx context.Context) error {
 		return nil
 	}
 
-	// The cluster state also knows the data on a node that is down.
-	var known []cluster.VolumeStatus
-	_, err := daemon.DoJSON(ctx, d.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, &known)
-	if err != nil {
+	untracked, err := d.dropTrackedVolumes(ctx, untracked)
+	if err != nil || len(untracked) == 0 {
 		return err
 	}
-	for _, v := range known {
-		untracked = slices.DeleteFunc(untracked, func(name string) bool { return name == v.Name })
-	}
-	if len(untracked) == 0 {
-		return nil
-	}
 
-	search, err := d.searchNodes(ctx)
+	search, err := d.searchNodes(ctx, externalVolumeTimeout)
 	if errdefs.IsPermissionDenied(err) {
 		d.progress.Warnf("no service has used the external volume %s yet, and only an admin can look for it on the "+
 			"nodes: it starts empty on a node that lacks it", text.List(untracked))
@@ -97,8 +89,8 @@ func (d *Deployment) judgeExternalVolume(name string, search volumeSearch) error
 	return nil
 }
 
-// adoptExternalVolumes makes the swarm track the external volumes that only one node has, so that tasks start there.
-func (d *Deployment) adoptExternalVolumes(ctx context.Context) error {
+// adoptVolumes makes the swarm track the external and imported volumes that only one node has, so tasks start there.
+func (d *Deployment) adoptVolumes(ctx context.Context) error {
 	if d.isDryRun {
 		return nil
 	}
@@ -106,7 +98,7 @@ func (d *Deployment) adoptExternalVolumes(ctx context.Context) error {
 	for _, request := range d.adoptions {
 		err := daemon.SendJSON(ctx, d.cli, http.MethodPost, shoalapi.PathVolumeAdopt, request, nil)
 		if err != nil && !errdefs.IsConflict(err) { // another deploy has done it meanwhile
-			return fmt.Errorf("external volume %s: %w", request.Volume, daemon.WithoutPreamble(err))
+			return fmt.Errorf("adopting volume %s: %w", request.Volume, daemon.WithoutPreamble(err))
 		}
 	}
 	return nil
@@ -144,8 +136,8 @@ type volumeSearch struct {
 	silent  []string          // the names of the nodes that have not answered
 }
 
-func (d *Deployment) searchNodes(ctx context.Context) (volumeSearch, error) {
-	ctx, cancel := context.WithTimeout(ctx, externalVolumeTimeout)
+func (d *Deployment) searchNodes(ctx context.Context, timeout time.Duration) (volumeSearch, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	cli := d.cli.Cli // a dry run's copy has no volumes
