@@ -124,7 +124,9 @@ func checkVolumeLabels(s *cluster.Service) (configured bool, err error) {
 }
 
 // dataWarnings tells the user where a service's volumes behave other than in Swarm, or than their labels suggest.
-func dataWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service, created bool) []string {
+// old is nil for a new service.
+func dataWarnings(view visible.View, snap *store.Snapshot, s, old *cluster.Service) []string {
+	created := old == nil
 	names := homes.Names(homes.NextTask(s, 1))
 	if len(names) == 0 {
 		return nil
@@ -144,26 +146,51 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service, c
 		return nil
 	}
 
-	if !created || s.Spec.Mode.Replicated == nil || s.Replicas() != 1 || s.Spec.Labels[cluster.LabelData] != "" {
-		return nil
-	}
-
 	var warnings []string
-	if !cluster.BehaviorOf(s.Spec.Labels).StaysWithData { // the plan of its deploy says so
+	isNewSingle := created && s.Spec.Mode.Replicated != nil && s.Replicas() == 1
+	isInPlan := cluster.BehaviorOf(s.Spec.Labels).StaysWithData
+	if isNewSingle && s.Spec.Labels[cluster.LabelData] == "" && !isInPlan {
 		warnings = []string{s.Spec.Name + " " + homes.DescribeStay(snap, s)}
 	}
-	for _, name := range names {
-		all := slices.Collect(snap.VolumesByName(name))
-		if len(all) == 1 && len(all[0].Owners) > 0 && !slices.Contains(all[0].Owners, cluster.DataOwner(&s.Spec)) {
-			owner := all[0].Owners[0]
-			if !view.Sees(snap, all[0]) {
-				owner = "another stack or service"
-			}
 
-			warnings = append(warnings, fmt.Sprintf("volume %s on %s belongs to %s; to use that data, constrain %s to "+
-				"that node", name, homes.Hostname(snap, all[0].Home), owner, s.Spec.Name))
+	if !created {
+		names = slices.DeleteFunc(names, isAmong(homes.Names(homes.NextTask(old, 1))))
+	}
+	for _, name := range names {
+		v := homes.FindForeignData(snap, s, name)
+		if v == nil {
+			continue
 		}
+
+		owner := v.Owners[0]
+		if !view.Sees(snap, v) {
+			owner = "another stack or service"
+		}
+
+		warnings = append(warnings, fmt.Sprintf("volume %s on %s belongs to %s; %s",
+			name, homes.Hostname(snap, v.Home), owner, homes.DescribeBorrowing(snap, v, s)))
 	}
 
 	return warnings
+}
+
+// FindVolumeElsewhere returns the hostnames of the nodes that have the named volume's data, or nil if the given node is
+// among them. It does not wait for a leader, and only a manager knows any.
+func (c *Control) FindVolumeElsewhere(name, nodeID string) (hostnames []string) {
+	snap := c.Replica()
+	if snap == nil {
+		return nil
+	}
+
+	for v := range snap.VolumesByName(name) {
+		if v.Home == nodeID {
+			return nil
+		}
+		if homes.HoldsData(v) {
+			hostnames = append(hostnames, homes.Hostname(snap, v.Home))
+		}
+	}
+
+	slices.Sort(hostnames)
+	return hostnames
 }

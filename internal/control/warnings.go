@@ -23,18 +23,20 @@ func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.
 	view := visible.To(ctx)
 	return slices.Concat(policyWarnings(snap, s, old), listRouteWarnings(view, snap, s),
 		labelWarnings(s), fieldWarnings(s),
-		dataWarnings(view, snap, s, old == nil), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
+		dataWarnings(view, snap, s, old), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(snap, s), olderNodeWarnings(snap, s, old), readingWarnings(s, old),
 		tagWarnings(s), canaryWarnings(snap, s, old), OpenDatabaseWarnings(snap, s), roomWarnings(snap, s),
 		secretWarnings(snap, s, old), unsupportedLimitWarnings(snap, s), hiddenHostWarnings(view, snap, s, old))
 }
 
-// copyWarnings returns those of [homes.Warnings] that the change brings about.
+// copyWarnings returns those of [homes.Warnings] that the change brings about, and tells of replication that it ends.
 func copyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 	if old == nil {
 		return homes.Warnings(snap, s)
 	}
-	return slices.DeleteFunc(homes.Warnings(snap, s), isAmong(homes.Warnings(snap, old)))
+
+	warnings := slices.DeleteFunc(homes.Warnings(snap, s), isAmong(homes.Warnings(snap, old)))
+	return append(warnings, homes.WarnOfEndedReplication(snap, s, old)...)
 }
 
 // secretWarnings names the new variables that get what an editor on Windows has added to a secret.

@@ -138,6 +138,11 @@ func (a *api) createContainer(c *call) error {
 		return err
 	}
 
+	volumeWarnings, err := a.checkVolumeHomes(c.Context(), r.HostConfig)
+	if err != nil {
+		return err
+	}
+
 	id, warnings, err := a.Containers.Create(c.Context(), engine.Spec{
 		Name:       strings.TrimPrefix(c.query.Get("name"), "/"),
 		Platform:   c.query.Get("platform"),
@@ -149,6 +154,7 @@ func (a *api) createContainer(c *call) error {
 		return err
 	}
 
+	warnings = append(warnings, volumeWarnings...)
 	return c.writeJSON(http.StatusCreated, container.CreateResponse{ID: id, Warnings: nonNil(warnings)})
 }
 

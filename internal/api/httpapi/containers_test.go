@@ -10,9 +10,44 @@ import (
 	"github.com/moby/moby/api/types/image"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/engine/fake"
 )
+
+// dataOnNode2 is a swarm that has the volumes data and stray on node2.
+type dataOnNode2 struct{ volumeBackend }
+
+// volumeBackend can be embedded without hiding the method that has the name of its interface.
+type volumeBackend = httpapi.SwarmVolumes
+
+func (dataOnNode2) FindVolumeElsewhere(name, _ string) []string {
+	return map[string][]string{"data": {"node2"}, "stray": {"node2"}}[name]
+}
+
+func TestAContainerGetsNoEmptyNamesakeOfTheSwarmsVolume(t *testing.T) {
+	config := apitest.Config(apitest.NewEngine(), apitest.NewSwarm(apitest.Outside))
+	config.Homes = dataOnNode2{}
+	handler := httpapi.New(config)
+	request(t, handler, "POST", "/volumes/create", jsonType, `{"Name":"stray"}`)
+
+	for _, c := range []struct {
+		mounts string
+		status int
+		want   string
+	}{
+		{`"Binds":["data:/d:ro"]`, 400, "shoal --node node2"},
+		{`"Mounts":[{"Type":"volume","Source":"data","Target":"/d"}]`, 400, "shoal volume create data"},
+		{`"Binds":["stray:/d"]`, 201, "gets another volume of that name"},
+		{`"Binds":["other:/d"]`, 201, `"Warnings":[]`},
+	} {
+		body := fmt.Sprintf(`{"Image":"hello:1","HostConfig":{%s}}`, c.mounts)
+		w := request(t, handler, "POST", "/containers/create", jsonType, body)
+		if w.Code != c.status || !strings.Contains(w.Body.String(), c.want) {
+			t.Errorf("%s: got %d %s, want %d and %q", body, w.Code, w.Body, c.status, c.want)
+		}
+	}
+}
 
 // labeledImages is an engine whose images all have the label shoal.egress=public.
 type labeledImages struct{ *fake.Engine }

@@ -156,8 +156,8 @@ func (m *Map) belongsTo(v *cluster.Volume, svc *cluster.Service) bool {
 	if slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool { return u.Service == svc.Spec.Name }) {
 		return true
 	}
-	if len(v.Owners) > 0 && !slices.Contains(v.Owners, cluster.DataOwner(&svc.Spec)) {
-		return false
+	if isForeign(v, svc) {
+		return findOnlyData(m.byName[v.Name]) == v && mayBorrow(m.snap, v, svc)
 	}
 	if _, member := store.Get[*cluster.Node](m.snap, v.Home); !member {
 		return true // it may have been the only node that suited both

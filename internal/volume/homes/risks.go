@@ -72,6 +72,48 @@ func warnOfPartialCopies(svc *cluster.Service, records []*cluster.Volume) []stri
 		svc.Spec.Name, copied[0], strings.Join(slices.Compact(uncopied), ", "), cluster.LabelCopies)}
 }
 
+// WarnOfEndedReplication names the volumes whose replicas or automatic failover end, because a service's new spec
+// lacks their labels. A rollback to a revision from before the labels does that, and nobody has asked for it.
+func WarnOfEndedReplication(snap *store.Snapshot, svc, old *cluster.Service) (warnings []string) {
+	for _, name := range Names(NextTask(old, 1)) {
+		for v := range snap.VolumesByName(name) {
+			if !MountsVolume(svc, v) {
+				continue
+			}
+
+			isDropped := func(key string) bool {
+				isDeclaredBy := func(t *cluster.Task) bool { return declaresSetting(t, name, key) }
+				others := slices.DeleteFunc(Uses(snap, v), func(t *cluster.Task) bool { return t.ServiceID == svc.ID })
+				remaining := append(others, NextTask(svc, 1))
+				return isDeclaredBy(NextTask(old, 1)) && !slices.ContainsFunc(remaining, isDeclaredBy)
+			}
+
+			var ended []string
+			losesCopies := v.Settings.Copies > 0 && isDropped(cluster.LabelCopies)
+			if losesCopies {
+				ended = append(ended, "its replicas")
+			}
+			if v.Settings.RecoverAfter > 0 && (losesCopies || isDropped(cluster.LabelRecoverAfter)) {
+				ended = append(ended, "its automatic failover")
+			}
+			if len(ended) > 0 {
+				warnings = append(warnings, fmt.Sprintf("volume %s loses %s, because the labels are gone: "+
+					"to undo that, deploy the labels again", name, strings.Join(ended, " and ")))
+			}
+		}
+	}
+	return slices.Compact(warnings)
+}
+
+func declaresSetting(t *cluster.Task, volume, key string) bool {
+	for name, m := range Mounts(t) {
+		if name == volume && cluster.SettingLabels(m)[key] != "" {
+			return true
+		}
+	}
+	return false
+}
+
 // straysFrom reports whether the service may write to the volume's name on another node than its home. One that never
 // ran with the data, such as a global one, does not count while another service follows it.
 func straysFrom(snap *store.Snapshot, svc *cluster.Service, v *cluster.Volume) bool {

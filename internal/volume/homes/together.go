@@ -85,6 +85,8 @@ func FindMeeting(snap *store.Snapshot, svc *cluster.Service) *Meeting {
 		m.Node = m.Volumes[0].Home
 	} else if t := m.findOldestTask(); t != nil {
 		m.Node = t.NodeID
+	} else {
+		m.Node = m.findUntakenHome()
 	}
 	return m
 }
@@ -105,6 +107,16 @@ func (m *Meeting) addUnadopted() {
 			}
 		}
 	}
+}
+
+// findUntakenHome returns where a companion's first task will go for its data, so that no other starts elsewhere.
+func (m *Meeting) findUntakenHome() string {
+	for _, s := range m.Services {
+		if home := findUntakenHome(m.snap, s); m.Admits(home) {
+			return home
+		}
+	}
+	return ""
 }
 
 func (m *Meeting) findOldestTask() (oldest *cluster.Task) {

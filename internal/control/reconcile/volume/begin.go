@@ -53,7 +53,11 @@ func (b *planBuilder) findNeeds() []need {
 			if small.HomeReport().Size >= large.HomeReport().Size {
 				small, large = large, small
 			}
-			needs = append(needs, need{t, small, large}, need{t, large, small})
+			for _, n := range []need{{t, small, large}, {t, large, small}} {
+				if !homes.IsNeededOutside(b.snap, n.volume, svc) { // a new mount must not restart another stack
+					needs = append(needs, n)
+				}
+			}
 		}
 	}
 

@@ -1,0 +1,55 @@
+package httpapi
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// checkVolumeHomes refuses to create an empty volume for a container if the swarm has that volume's data on another
+// node. A backup with `run -v` would succeed and save nothing. If this node has a namesake already, it only warns.
+func (a *api) checkVolumeHomes(ctx context.Context, config *container.HostConfig) (warnings []string, _ error) {
+	names := listNamedVolumes(config)
+	if len(names) == 0 || a.Homes == nil || a.Swarm == nil || a.Volumes == nil {
+		return nil, nil
+	}
+
+	nodeID := a.Swarm.Info(ctx).NodeID
+	for _, name := range names {
+		nodes := a.Homes.FindVolumeElsewhere(name, nodeID)
+		if len(nodes) == 0 {
+			continue
+		}
+
+		problem := fmt.Sprintf("the swarm's volume %s is on %s", name, text.ListSome(nodes, 3))
+		advice := fmt.Sprintf("to use that data, repeat the command with 'shoal --node %s'", nodes[0])
+		if _, err := a.Volumes.InspectVolume(ctx, name); errdefs.IsNotFound(err) {
+			return nil, invalidArgument("%s, and the container would get an empty one: %s; "+
+				"for a separate volume on this node, first run 'shoal volume create %s'", problem, advice, name)
+		}
+		warnings = append(warnings, problem+", and the container gets another volume of that name: "+advice)
+	}
+	return warnings, nil
+}
+
+// listNamedVolumes returns the volumes that a container mounts by their names.
+func listNamedVolumes(config *container.HostConfig) (names []string) {
+	for _, bind := range config.Binds {
+		if source, _, hasTarget := strings.Cut(bind, ":"); hasTarget && !strings.HasPrefix(source, "/") {
+			names = append(names, source)
+		}
+	}
+
+	for _, m := range config.Mounts {
+		if m.Type == mount.TypeVolume && m.Source != "" {
+			names = append(names, m.Source)
+		}
+	}
+	return names
+}
