@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -48,6 +49,7 @@ and backups stay.`,
 	addStopTimeoutFlag(cmd.Flags())
 	cmd.Flags().BoolP("volumes", "v", false, "Also delete its volumes, with their data")
 	cmd.Flags().BoolP("yes", "y", false, "Do not ask for confirmation")
+	cmd.Flags().StringSlice("allow", nil, `With "secrets", delete secrets and variables whose files are missing`)
 	cmd.Flags().Bool("remove-orphans", false, "Also remove the services that are not in the files (always so)")
 	return cmd
 }
@@ -86,6 +88,13 @@ func (p *project) runDown(cmd *cobra.Command) error {
 	if !exists && len(doomed) == 0 {
 		fmt.Fprintf(p.cli.Err(), "Stack %s is not deployed.\n", p.name)
 		return nil
+	}
+
+	if !isSet(cmd.Flags(), "volumes") && !mayBePreview(ctx, p.cli, p.name) {
+		allowed, _ := cmd.Flags().GetStringSlice("allow")
+		if err := p.checkKeysSurvive(ctx, slices.Contains(allowed, shoalapi.AllowSecrets)); err != nil {
+			return err
+		}
 	}
 
 	warnOfAdminSettings(ctx, p.cli, p.name, nil)

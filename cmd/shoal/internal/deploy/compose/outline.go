@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"slices"
 )
 
@@ -59,6 +60,19 @@ func (o Outline) ContainerName(service string) string {
 // RestartsWith reports whether a service's depends_on has `restart: true` for the dependency.
 func (o Outline) RestartsWith(service, dependency string) bool {
 	return fmt.Sprint(mappingAt(o.document, "services", service, "depends_on", dependency)["restart"]) == "true"
+}
+
+// SecretFiles returns the paths of the secrets that come from a file, by the secret's full name.
+func (o Outline) SecretFiles(stack string) map[string]string {
+	files := map[string]string{}
+	for _, key := range o.Keys("secrets") {
+		secret := mappingAt(o.document, "secrets", key)
+		if file, _ := secret["file"].(string); file != "" && file != os.DevNull {
+			name, _ := secret["name"].(string)
+			files[cmp.Or(name, stack+"_"+key)] = file
+		}
+	}
+	return files
 }
 
 // SplitObjects returns the full names of the "secrets" or "configs" that a deploy creates, and whether the files also
