@@ -1,9 +1,12 @@
 package stacks
 
 import (
+	"slices"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // inheritDataMark gives the latest revision the mark that its code needs until it has run migrations of its own. The
@@ -57,7 +60,27 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 	if volume := specs.FindReplacedVolume(readRevision(live).Services); volume != "" {
 		return "another volume replaces " + volume
 	}
+	if volume := findRemovedVolume(snap, s.stack, specs); volume != "" {
+		return "volume " + volume + " starts empty"
+	}
 	return ""
+}
+
+// findRemovedVolume returns a volume that was removed with its service, which the specs create again, or "".
+func findRemovedVolume(snap *store.Snapshot, stack string, specs rollout.Specs) (found string) {
+	for service, volumes := range homes.FindMigratedVolumes(snap, loadStack(snap, stack)) {
+		_, exists := snap.ServiceByName(service)
+		if _, returns := specs[service]; exists || !returns {
+			continue
+		}
+
+		for _, name := range volumes {
+			if len(slices.Collect(snap.VolumesByName(name))) == 0 {
+				found = max(found, name) // the same one in any order
+			}
+		}
+	}
+	return found
 }
 
 // repeatMigrations makes a deploy run a service's migrations although its spec stays, if the data may lack them.

@@ -134,7 +134,7 @@ func (u *stackUser) noteIntent(in *invocation) {
 	if isDown || isPruned || in.is("volume rm", "volume forget") {
 		u.memory.now.mayDeleteData = true
 	}
-	if isDown || in.is("volume forget") || (u.memory.now.mayDeleteData && !hasStack) {
+	if isDown || in.is("volume rm", "volume forget") || (u.memory.now.mayDeleteData && !hasStack) {
 		u.agreeToStartEmpty()
 	}
 	if in.has("--undo") {

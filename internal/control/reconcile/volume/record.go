@@ -36,7 +36,7 @@ func (b *planBuilder) recordHomes() {
 func (b *planBuilder) noteEmptyStart(v *cluster.Volume) {
 	_, name := v.Subject()
 	stack := b.stack(name)
-	if stack == nil || !b.snap.ManagersSupport(cluster.Level6) || !b.replacesForgottenData(v) {
+	if stack == nil || !b.snap.ManagersSupport(cluster.Level6) || !b.replacesForgottenData(v, stack) {
 		return
 	}
 
@@ -47,11 +47,23 @@ func (b *planBuilder) noteEmptyStart(v *cluster.Volume) {
 	v.NoteRestore(cluster.DataMark{At: stack.CreatedAt}, replacedAt)
 }
 
-// replacesForgottenData reports whether a new volume is the only one of its name, although its service has run with
-// such a volume on another node.
-func (b *planBuilder) replacesForgottenData(v *cluster.Volume) bool {
+// replacesForgottenData reports whether a new volume is the only one of its name, although the stack has run with
+// such a volume before.
+func (b *planBuilder) replacesForgottenData(v *cluster.Volume, stack *cluster.Stack) bool {
 	if cluster.IsAnchor(v.Name) || len(slices.Collect(b.snap.VolumesByName(v.Name))) > 0 {
 		return false
+	}
+
+	// No task need remember the data: a restore and `service rm` delete tasks. But a task from before the revision went
+	// live shows that only the record is late, as when a service begins to follow its data.
+	isFromBefore := func(t *cluster.Task) bool {
+		return t.Data == "" && homes.HasRun(t) && t.CreatedAt.Before(stack.LastServed().LiveAt)
+	}
+	isLate := slices.ContainsFunc(homes.TasksWith(b.snap, v.Home, v.Name), isFromBefore)
+	for _, names := range homes.FindMigratedVolumes(b.snap, stack) {
+		if slices.Contains(names, v.Name) && !isLate {
+			return true
+		}
 	}
 
 	hadItElsewhere := func(t *cluster.Task) bool {

@@ -1,6 +1,7 @@
 package volume_test
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -208,5 +209,43 @@ func TestExplain(t *testing.T) {
 	}
 	if !slices.Equal(e.Data, []string{"data on a"}) {
 		t.Errorf("data: %q", e.Data)
+	}
+}
+
+func TestAnEmptyStartThatNoTaskRemembers(t *testing.T) {
+	f := newDatabase(t, inStack)
+	f.Store.SetClock(func() time.Time { return f.Now })
+	_, name := f.volume().Subject()
+	f.Put(&cluster.Stack{ID: name})
+	f.deploy("idle", 0, mounts("unused"), inStack)
+	f.wait(time.Minute)
+
+	specs := map[string]swarm.ServiceSpec{}
+	for _, service := range []string{"db", "idle"} {
+		specs[service] = plantest.Get[*cluster.Service](f.Swarm, service).Spec
+	}
+	revision := &cluster.Config{}
+	revision.ID = f.NewID()
+	revision.Spec.Data, _ = json.Marshal(cluster.Revision{Services: specs})
+	f.Put(revision)
+
+	needed := cluster.DataMark{Revision: 1, At: f.Now}
+	live := cluster.Outcome{ID: revision.ID, WasLive: true, LiveAt: f.Now, DataMark: needed}
+	plantest.Change(f.Swarm, name, func(s *cluster.Stack) { s.Outcomes = []cluster.Outcome{live} })
+
+	f.remove(plantest.Get[*cluster.Service](f.Swarm, "db"))
+	f.wait(time.Minute)
+	f.remove(f.volume())
+	f.deploy("again", 1, mounts("data"), inStack)
+	f.deploy("first", 1, mounts("unused"), inStack)
+
+	var older []string
+	for _, v := range f.volumes() {
+		if f.Store.Snapshot().DataMarkOf(v).Lacks(needed) {
+			older = append(older, v.Name)
+		}
+	}
+	if !slices.Equal(older, []string{"data"}) {
+		t.Errorf("got %q as older than the code, want only the volume that the revision has run with", older)
 	}
 }
