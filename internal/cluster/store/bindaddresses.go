@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -33,6 +35,15 @@ func (s *Snapshot) DescribeMissingAddress(service *cluster.Service) string {
 			port.PublishedPort, address)
 	}
 	return ""
+}
+
+// HasUsablePort reports whether a service publishes a port on an address that a node may have.
+func (s *Snapshot) HasUsablePort(service *cluster.Service) bool {
+	publishing, _ := cluster.PortPublishingOf(service.Spec.Labels) // validated with the spec
+	return slices.ContainsFunc(service.Endpoint.Ports, func(port swarm.PortConfig) bool {
+		options, _ := publishing.For(port)
+		return !options.IsRestricted() || s.mayHaveAddress(options)
+	})
 }
 
 // mayHaveAddress reports whether a node has one of a port's bind addresses, or has not reported its addresses.

@@ -27,6 +27,8 @@ type Evidence interface {
 	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
 	NodePlatforms() []swarm.Platform
 	DescribeMissingAddress(*cluster.Service) string
+	HasUsablePort(*cluster.Service) bool
+	Swarm() *cluster.Swarm
 	RestorableCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.Checkpoint]
 	Edge() *cluster.Edge
 	Certificate(host string) (*cluster.Certificate, bool)

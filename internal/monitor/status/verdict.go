@@ -69,10 +69,12 @@ func Assess(snap Evidence, s *cluster.Service, now time.Time, signals Signals, p
 	case a.Intent.Reason == intent.Stopped:
 	case a.Intent.Reason.IsAboutSleep():
 		a.judgeSleep()
+		a.judgeAddresses()
 	case a.isStoppedAsPlanned():
 		a.Verdict.Health = shoalapi.HealthPending
 	default:
 		a.judgeServing(signals.Requests.Services[s.ID])
+		a.judgeAddresses()
 	}
 	return a.Assessment
 }
@@ -146,6 +148,24 @@ func (a *assessor) judgeServing(requests usage.ByVersion) {
 		v.State = intent.Stopped.Effects().Word
 	case a.Intent.Reason != intent.InMaintenance: // a hook or a new task may be on its way, beside the tasks that serve
 		v.State = intent.Serving.Effects().Word
+	}
+}
+
+// judgeAddresses finds fault with a sound service that publishes a port on an address that no node has.
+func (a *assessor) judgeAddresses() {
+	s := a.service
+	isSound := a.Verdict.Health == shoalapi.HealthOK && (a.Running > 0 || a.Intent.Reason == intent.Asleep)
+	if !isSound || len(s.Endpoint.Ports) == 0 || a.snap.Swarm().IsDrill() { // production keeps its addresses in a drill
+		return
+	}
+
+	switch missing := a.snap.DescribeMissingAddress(s); {
+	case missing == "":
+	case s.WantsEdge(), a.snap.HasUsablePort(s):
+		a.setProblem(shoalapi.HealthDegraded, shoalapi.StateDegraded, RuleShort, missing)
+	default:
+		a.IsUnreachable = true
+		a.setProblem(shoalapi.HealthDown, shoalapi.StateDown, RuleDown, missing)
 	}
 }
 

@@ -2,6 +2,7 @@ package status_test
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -88,6 +89,35 @@ func TestASoundStartHasNoFinding(t *testing.T) {
 	s.Now = s.Now.Add(5 * time.Second)
 	s.expect("not-listening: nothing listens")
 	s.expectPlainVerdict("down, down: has 0 of 1 tasks: nothing listens")
+}
+
+func TestAPortOnAnAddressThatNoNodeHas(t *testing.T) {
+	s := newSingleSite(t)
+	s.change(func(web *cluster.Service) {
+		web.Spec.Labels[cluster.LabelPublishAddress+".8080"] = "192.0.2.1"
+		web.Endpoint.Ports = []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}
+	})
+	s.addTask(1, swarm.TaskStateRunning, s.runsNow)
+	s.Now = s.Now.Add(time.Hour)
+	setAddress := func(address string) {
+		plantest.Change(s.Swarm, "a", func(n *cluster.Node) { n.Addrs = []netip.Addr{netip.MustParseAddr(address)} })
+	}
+
+	setAddress("192.0.2.1")
+	s.expectPlainVerdict("ok, up")
+
+	const problem = "publishes port 8080 on 192.0.2.1, which no node has"
+	setAddress("192.0.2.2")
+	s.expectPlainVerdict("degraded, degraded: " + problem) // its route still works
+
+	s.change(func(web *cluster.Service) { delete(web.Spec.Labels, "shoal.http") })
+	s.expectPlainVerdict("down, down: " + problem)
+	s.expectDown(true)
+
+	s.change(func(web *cluster.Service) {
+		web.Endpoint.Ports = append(web.Endpoint.Ports, swarm.PortConfig{Protocol: "tcp", PublishedPort: 8081})
+	})
+	s.expectPlainVerdict("degraded, degraded: " + problem)
 }
 
 func TestATaskFromABackupDoesNotCountAsRunning(t *testing.T) {
