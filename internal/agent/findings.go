@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
@@ -131,10 +132,34 @@ type imageError struct{ error }
 
 func (e imageError) Unwrap() error { return e.error }
 
+// explainPullError returns the text of err. If the registry has deleted the digest to which a tag was pinned, the text
+// names the repair instead, because an ordinary deploy would keep that digest.
+func explainPullError(t *cluster.Task, err error) string {
+	spec := &swarm.ServiceSpec{Annotations: t.Annotations, TaskTemplate: t.Spec}
+	tag, digest := cluster.SplitDigest(cluster.ImageOf(spec))
+
+	// The engine gives a missing platform and refused credentials the same type.
+	isUnknown := errdefs.IsNotFound(err) && strings.HasSuffix(err.Error(), "manifest unknown")
+	if !isUnknown || tag == "" || digest == "" || cluster.IsSwarmImage(tag) || cluster.HasWrittenDigest(spec) {
+		return err.Error()
+	}
+
+	repair := fmt.Sprintf("run 'shoal service update --image %s %s'", tag, t.ServiceName)
+	if t.Labels[cluster.LabelStack] != "" {
+		repair = "deploy the stack with --pull"
+	}
+	return fmt.Sprintf("the registry no longer has %s@%s (manifest unknown); to take the tag's current image, %s",
+		tag, cluster.ShortDigest(digest), repair)
+}
+
 // explainFailure returns the finding for a task that has failed with err, or nil if err itself says all that is known.
 func (r *runner) explainFailure(ctx context.Context, err error) *cluster.Finding {
 	if _, ok := errors.AsType[imageError](err); ok {
-		return newFinding(cluster.FindingImage, "cannot get its image: %s", err)
+		r.mu.Lock()
+		task := r.task
+		r.mu.Unlock()
+
+		return newFinding(cluster.FindingImage, "cannot get its image: %s", explainPullError(task, err))
 	}
 	if errors.Is(err, engine.ErrNoUser) {
 		return newFinding(cluster.FindingNoUser, "cannot start: %s; use a name from the image, or a numeric ID", err)

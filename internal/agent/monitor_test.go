@@ -254,6 +254,30 @@ func TestFindingsOfTasksThatCannotStart(t *testing.T) {
 	})
 }
 
+func TestADeletedDigestNamesItsRepair(t *testing.T) {
+	pinned := "gone:1@sha256:" + strings.Repeat("a", 64)
+	const deleted = "image: cannot get its image: the registry no longer has gone:1@sha256:aaaaaaaaaaaa " +
+		"(manifest unknown); to take the tag's current image, "
+
+	for written, want := range map[string]string{
+		"":       deleted + "run 'shoal service update --image gone:1 web'",
+		"gone:1": deleted + "deploy the stack with --pull",
+		pinned:   "image: cannot get its image: manifest unknown",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, task := newFixture(t), newTask("a", 0)
+			task.ServiceName, task.Spec.ContainerSpec.Image = "web", pinned
+			if written != "" {
+				task.Labels = map[string]string{cluster.LabelStack: "shop", "com.docker.stack.image": written}
+			}
+
+			f.startAgent()
+			f.createTasks(task)
+			f.wantAfter(time.Second, swarm.TaskStateRejected, want)
+		})
+	}
+}
+
 func TestFindingsOfTasksThatExit(t *testing.T) {
 	for _, tc := range []struct {
 		isOOMKilled   bool

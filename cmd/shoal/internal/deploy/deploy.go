@@ -149,7 +149,7 @@ func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(d.runMasked(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
 		d.awaitData, d.checkExternalVolumes, d.findImportedVolumes, d.buildImages, d.setTmpfsModes, d.sendCopies,
 		d.warnOfProductionValues, d.warnOfSkippedMigrations, d.warnOfStaleEnvMounts, d.warnOfBalancerDelay,
-		d.checkPlan, d.suggestImport))
+		d.warnOfDeletedDigests, d.checkPlan, d.suggestImport))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.
