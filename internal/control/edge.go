@@ -200,6 +200,25 @@ func EdgeWarnings(ctx context.Context, snap *store.Snapshot, s *cluster.Service)
 	return listRouteWarnings(visible.To(ctx), snap, s)
 }
 
+// DescribeBlockedRoutes explains, by service, the routes of a stack that respond with 503 because of their labels.
+func DescribeBlockedRoutes(view visible.View, snap *store.Snapshot, stack string) map[string][]string {
+	if snap.Edge() == nil {
+		return nil
+	}
+
+	blocked := map[string][]string{}
+	for _, e := range routes.ListBlocked(snap, stack) {
+		sentence := "a route responds with 503 because of its labels"
+		if view.SeesValues(stack) { // the problem can quote a label
+			sentence = fmt.Sprintf("route %q: %s", e.Route.Rule, describeProblem(view, snap, e))
+		}
+		if !slices.Contains(blocked[e.Service], sentence) {
+			blocked[e.Service] = append(blocked[e.Service], sentence)
+		}
+	}
+	return blocked
+}
+
 // listRouteWarnings explains why routes of the stored service s do not serve. These are no errors, since the
 // services of a stack are deployed one at a time.
 func listRouteWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (warnings []string) {

@@ -32,7 +32,7 @@ func Preview(snap *store.Snapshot, p *cluster.Preview, written []swarm.ServiceSp
 	bounds := Bounds(snap, p)
 	bounds.Predecessors = findPredecessors(bounds.Parents, services, kept)
 	leaking := sync.OnceValue(func() map[string]bool {
-		return findLeakingServices(listProductionDoors(p, bounds.Parents), rewriteRoutes(p, services))
+		return findLeakingServices(listProductionDoors(snap, p, bounds.Parents), rewriteRoutes(p, services))
 	})
 	bounds.OpensRoutes = func(spec *swarm.ServiceSpec) bool { return leaking()[spec.Name] }
 
@@ -111,7 +111,7 @@ func Bounds(snap *store.Snapshot, p *cluster.Preview) preview.Bounds {
 	}
 
 	// A single service is judged among those that the preview has, whose middlewares it may use.
-	production := sync.OnceValue(func() *doors.Doors { return listProductionDoors(p, b.Parents) })
+	production := sync.OnceValue(func() *doors.Doors { return listProductionDoors(snap, p, b.Parents) })
 	b.OpensRoutes = func(spec *swarm.ServiceSpec) bool {
 		specs := map[string]swarm.ServiceSpec{}
 		for _, s := range snap.StackServices(p.ID) {

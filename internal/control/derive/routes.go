@@ -8,15 +8,31 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/preview"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/doors"
 )
 
 // listProductionDoors returns the doors that a preview would have if it were made from the parent's services as they
-// are deployed, and kept their ports.
-func listProductionDoors(p *cluster.Preview, parents map[string]*swarm.ServiceSpec) *doors.Doors {
+// are deployed, and kept their ports. They include other stacks' routers that guard those services.
+func listProductionDoors(snap *store.Snapshot, p *cluster.Preview, parents map[string]*swarm.ServiceSpec) *doors.Doors {
+	own := map[string]swarm.ServiceSpec{}
+	for name, spec := range parents {
+		own[name] = *spec
+	}
+
+	own = doors.AdoptGuards(own, func() map[string]swarm.ServiceSpec {
+		others := map[string]swarm.ServiceSpec{}
+		for s := range store.List[*cluster.Service](snap) {
+			if s.Spec.Labels[cluster.LabelStack] != p.Parent && snap.PreviewOf(s) == nil {
+				others[s.Spec.Name] = s.Spec
+			}
+		}
+		return others
+	})
+
 	var deployed []swarm.ServiceSpec
-	for _, name := range slices.Sorted(maps.Keys(parents)) {
-		spec := *parents[name]
+	for _, name := range slices.Sorted(maps.Keys(own)) {
+		spec := own[name]
 		spec.Name = name
 		deployed = append(deployed, spec)
 	}

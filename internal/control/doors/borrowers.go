@@ -4,53 +4,116 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 )
 
-// lender stands for the changed stack among other stacks' services. No service can have this name.
-const lender = " "
+// formerLender stands for the services that no longer define a middleware. No service can have this name.
+const formerLender = " "
 
-// FindOpeningsElsewhere returns what a change of a stack's middlewares opens at the routes of other stacks that use
-// them. It calls listOthers, which returns those stacks' services by name, only if a middleware changes.
-func FindOpeningsElsewhere(before, after *Doors, listOthers func() map[string]swarm.ServiceSpec) []Opening {
-	had, has := before.listMiddlewares(), after.listMiddlewares()
-
-	// A route whose middleware is missing serves nobody, so a middleware that returns is compared with its last form.
-	for _, f := range slices.Backward(before.former) {
-		for name, m := range ListOne(specOf(f)).listMiddlewares() {
-			if had[name] == nil && slices.Contains(f.Lost, middlewareKey(name)) {
-				had[name] = m
-			}
-		}
+// FindOpeningsAmong is [FindOpenings] with the middlewares that the stack borrows from other stacks. It calls
+// listOthers, which returns their services by name, only if the stack uses a middleware that it does not define.
+func FindOpeningsAmong(before, after *Doors, listOthers func() map[string]swarm.ServiceSpec) []Opening {
+	lenders := sync.OnceValue(func() *routeLabels { return readRoutes(nil, listOthers()) })
+	withLenders := func(l *Doors) *Doors {
+		routes := *l.labels
+		routes.lenders = lenders
+		return routes.list(slices.Sorted(maps.Keys(l.specs))).WithFormer(l.former).WithDropped(l.dropped)
 	}
-
-	maps.DeleteFunc(had, func(name string, _ *httproute.Middleware) bool { return has[name] == nil })
-	isChanged := func(name string) bool { return !reflect.DeepEqual(had[name], has[name]) }
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(had)), isChanged) {
-		return nil
-	}
-
-	others := listOthers()
-	openings := FindOpenings(listWithMiddlewares(others, had), listWithMiddlewares(others, has))
-	return filter(openings, func(o Opening) bool { return len(o.Door.Services) > 0 })
+	return FindOpenings(withLenders(before), withLenders(after))
 }
 
-// listMiddlewares returns the middlewares that the services define, by name.
-func (l *Doors) listMiddlewares() map[string]*httproute.Middleware {
-	all := map[string]*httproute.Middleware{}
-	for name, definers := range l.labels.middlewares {
-		all[name] = l.labels.defs[definers[0]].Middlewares[name]
+// Borrowers is what a change of a stack's middlewares does to the routes of other stacks.
+type Borrowers struct {
+	Openings []Opening
+	// Blocked holds the routes that would respond with 503, because a second definition contradicts the first.
+	Blocked []*Door
+}
+
+// CompareBorrowers compares the middlewares that other stacks' routes get before and after a change of a stack. It
+// calls listOthers, which returns those stacks' services by name, only if a middleware comes, changes or goes. former
+// holds the other stacks' former services, the oldest first.
+func CompareBorrowers(
+	before, after *Doors,
+	listOthers func() map[string]swarm.ServiceSpec,
+	former []cluster.FormerService,
+) (found Borrowers) {
+	if reflect.DeepEqual(before.listLendable(), after.listLendable()) {
+		return found
+	}
+
+	others := readRoutes(nil, listOthers())
+	had, has := others.join(before.labels), others.join(after.labels)
+	had.defineFormer(slices.Concat(former, before.former))
+
+	affected := filter(slices.Sorted(maps.Keys(others.specs)), func(service string) bool {
+		routers := slices.Collect(maps.Values(others.defs[service].Routers))
+		return slices.ContainsFunc(routers, func(r *labels.Router) bool {
+			return !reflect.DeepEqual(had.expand(service, r.Middlewares), has.expand(service, r.Middlewares))
+		})
+	})
+
+	// A route that loses a middleware serves nobody, and is compared when that returns.
+	isGone := func(c Check) bool { return c.Kind == ForeignMiddleware && len(had.middlewares[c.Name]) > 0 }
+
+	old, now := had.list(affected), has.list(affected)
+	found.Openings = filter(FindOpenings(old, now), func(o Opening) bool {
+		d := o.Door
+		return len(d.Services) > 0 && !d.isPort() && !d.Router.hasRivals && !slices.ContainsFunc(d.Checks, isGone)
+	})
+	found.Blocked = filter(now.All, func(d *Door) bool {
+		hasServed := func(r *Router) bool { return r.Name == d.Router.Name && r.whole.Owner == d.Owner && !r.hasRivals }
+		return !d.isPort() && d.Router.IsOnEdge && d.Router.hasRivals && slices.ContainsFunc(old.routers, hasServed)
+	})
+	return found
+}
+
+// lendable is the middlewares that a service defines, by name.
+type lendable struct {
+	middlewares map[string]*httproute.Middleware
+	isOnEdge    bool
+}
+
+// listLendable returns the middlewares by the services that define them.
+func (l *Doors) listLendable() map[string]lendable {
+	all := map[string]lendable{}
+	for service, defs := range l.labels.defs {
+		if len(defs.Middlewares) > 0 {
+			all[service] = lendable{defs.Middlewares, l.labels.isOnEdge(service)}
+		}
 	}
 	return all
 }
 
-// listWithMiddlewares is [List] for services that may also use another stack's middlewares.
-func listWithMiddlewares(specs map[string]swarm.ServiceSpec, middlewares map[string]*httproute.Middleware) *Doors {
-	routes := readRoutes(nil, specs)
-	routes.define(lender, &labels.Definitions{Middlewares: middlewares})
-	return routes.list(slices.Sorted(maps.Keys(specs)))
+// join returns the labels of both sets of services, which must be all that the swarm has.
+func (l *routeLabels) join(other *routeLabels) *routeLabels {
+	all := readRoutes(nil, nil)
+	all.isWholeSwarm = true
+	for _, part := range []*routeLabels{l, other} {
+		for _, service := range slices.Sorted(maps.Keys(part.specs)) {
+			all.specs[service] = part.specs[service]
+			all.define(service, part.defs[service])
+		}
+	}
+	return all
+}
+
+// defineFormer adds the last form of each middleware that no service defines any more. A route whose middleware is
+// missing serves nobody, so a middleware that returns, in whichever stack, is compared with that form.
+func (l *routeLabels) defineFormer(former []cluster.FormerService) {
+	last := map[string]*httproute.Middleware{}
+	for _, f := range former {
+		defs, _ := labels.Claimed(withoutDisabledRouters(f.Exposure.Labels))
+		for name, m := range defs.Middlewares {
+			if len(l.middlewares[name]) == 0 && slices.Contains(f.Lost, middlewareKey(name)) {
+				last[name] = m
+			}
+		}
+	}
+	l.define(formerLender, &labels.Definitions{Middlewares: last})
 }

@@ -70,7 +70,7 @@ func Remember(before, after *Doors, isRemoval bool) []cluster.FormerService {
 // closesAnything reports whether any door, middleware, egress list or maintenance keeps somebody out or in.
 func (l *Doors) closesAnything() bool {
 	hasEgressList := func(spec swarm.ServiceSpec) bool { return spec.Labels[cluster.LabelEgress] != "" }
-	return l.isInMaintenance || l.hasChecks() ||
+	return l.isInMaintenance || l.hasChecks() || slices.ContainsFunc(l.All, isHidden) ||
 		slices.ContainsFunc(slices.Collect(maps.Values(l.specs)), hasEgressList)
 }
 
@@ -109,7 +109,8 @@ func (l *Doors) describeFormer(name string, after *Doors, has map[string]bool, i
 	// A service that is expected back keeps even an address that it has shared with another.
 	for _, d := range l.All {
 		if d.Owner == name && (f.IsExpected || !has[d.Address]) {
-			f.Lost, isNeeded = append(f.Lost, d.Address), isNeeded || hasChecks(d) || (l.isInMaintenance && !d.isPort())
+			isClosed := hasChecks(d) || isHidden(d) || (l.isInMaintenance && !d.isPort())
+			f.Lost, isNeeded = append(f.Lost, d.Address), isNeeded || isClosed
 		}
 	}
 	for middleware := range l.labels.defs[name].Middlewares {
@@ -190,6 +191,7 @@ func (l *Doors) recall() *Doors {
 	recalled.All, recalled.routers = slices.Clone(l.All), slices.Clone(l.routers)
 
 	routes, has := readRoutes(nil, specs), l.listKeys()
+	routes.lenders = l.labels.lenders
 	for _, f := range l.former {
 		isLost := func(key string) bool { return !has[key] && slices.Contains(f.Lost, key) }
 		_, isBack := l.specs[f.Name]

@@ -149,7 +149,7 @@ func TestAnOpenStackLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestFindOpeningsElsewhere(t *testing.T) {
+func TestCompareBorrowers(t *testing.T) {
 	const (
 		list   = " traefik.http.middlewares.m.ipallowlist.sourcerange="
 		narrow = "infra" + list + "10.0.0.0/24"
@@ -179,7 +179,7 @@ func TestFindOpeningsElsewhere(t *testing.T) {
 		h.play(c.before)
 
 		others := func() map[string]swarm.ServiceSpec { return specsOf(c.others) }
-		if got := summarize(FindOpeningsElsewhere(h.list(), h.plan(c.after), others)); got != c.want {
+		if got := summarize(CompareBorrowers(h.list(), h.plan(c.after), others, nil).Openings); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

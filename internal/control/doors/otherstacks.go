@@ -1,6 +1,7 @@
 package doors
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -11,8 +12,8 @@ import (
 )
 
 // FindWaysIntoOthers returns what a change of a stack's routers opens in other stacks: by a path on a host name that
-// they have, by naming their load balancers, or by no longer guarding one of their paths. It calls listOthers only if a
-// route has changed.
+// they have, by naming their load balancers, or by no longer guarding one of their paths. It also returns the new
+// ways around their routers that guard this stack's services. It calls listOthers only if a route or port has changed.
 func FindWaysIntoOthers(before, after *Doors, listOthers func() map[string]swarm.ServiceSpec) []Opening {
 	if !after.hasOtherRoutesThan(before) && !before.hasOtherRoutesThan(after) {
 		return nil
@@ -23,8 +24,9 @@ func FindWaysIntoOthers(before, after *Doors, listOthers func() map[string]swarm
 	maps.Copy(hosts, before.listHosts())
 	maps.DeleteFunc(others, func(_ string, spec swarm.ServiceSpec) bool {
 		other := ListOne(&spec)
+		used := other.listForeignBalancers()
 		return !hasCommonKey(hosts, other.listHosts()) && !hasCommonKey(balancers, other.labels.balancers) &&
-			!hasCommonKey(balancers, other.listForeignBalancers())
+			!hasCommonKey(used, balancers) && !hasCommonKey(used, before.labels.balancers)
 	})
 	if len(others) == 0 {
 		return nil
@@ -41,7 +43,16 @@ func FindWaysIntoOthers(before, after *Doors, listOthers func() map[string]swarm
 	}
 
 	return filter(FindOpenings(listWithOthers(before), listWithOthers(after)), func(o Opening) bool {
-		if o.Door.isPort() || isOther(o.Door.Owner) == isOther(o.Closed.Owner) {
+		if isOther(o.Door.Owner) == isOther(o.Closed.Owner) {
+			return false
+		}
+
+		// A neighbor's router that leads to this stack's service is one of the stack's own doors.
+		isOwn := func(service string) bool { return !isOther(service) }
+		if isOther(o.Closed.Owner) && slices.ContainsFunc(o.Closed.Services, isOwn) {
+			return true
+		}
+		if o.Door.isPort() {
 			return false
 		}
 
@@ -59,21 +70,35 @@ func FindWaysIntoOthers(before, after *Doors, listOthers func() map[string]swarm
 	})
 }
 
-// FindUncovered returns the guarded paths of some services that fall to a wider route of the others when they are gone.
+// FindUncovered returns the guarded paths of some services that fall to a wider route of the others when they are gone,
+// and the others' routes that then get a wider middleware. Closed.Owner is the removed service.
 func FindUncovered(removed, others map[string]swarm.ServiceSpec) []Opening {
 	before := List(nil, removed)
 	if !before.hasChecks() {
 		return nil
 	}
-	return FindWaysIntoOthers(before, List(nil, nil), func() map[string]swarm.ServiceSpec { return maps.Clone(others) })
+
+	after, listOthers := List(nil, nil), func() map[string]swarm.ServiceSpec { return maps.Clone(others) }
+	found := FindWaysIntoOthers(before, after, listOthers)
+	for _, o := range CompareBorrowers(before, after, listOthers, nil).Openings {
+		o.Closed = new(*o.Closed)
+		o.Closed.Owner = cmp.Or(o.Check.Service, o.Closed.Owner)
+		found = append(found, o)
+	}
+	return found
 }
 
-// hasOtherRoutesThan reports whether a service has routers, and other labels for them than in another list.
+// hasOtherRoutesThan reports whether a service has routers or load balancers, and other labels for them or other ports
+// than in another list.
 func (l *Doors) hasOtherRoutesThan(other *Doors) bool {
-	return slices.ContainsFunc(l.routers, func(r *Router) bool {
-		has, had := new(l.specs[r.whole.Owner]), new(other.specs[r.whole.Owner])
-		return !cluster.ExposureOf(has).SameLabels(cluster.ExposureOf(had), cluster.AllOfRoutes)
-	})
+	for service, defs := range l.labels.defs {
+		has, had := cluster.ExposureOf(new(l.specs[service])), cluster.ExposureOf(new(other.specs[service]))
+		hasOtherRoutes := !has.SameLabels(had, cluster.AllOfRoutes)
+		if (len(defs.Routers) > 0 && hasOtherRoutes) || (len(defs.Services) > 0 && has.Digest() != had.Digest()) {
+			return true
+		}
+	}
+	return false
 }
 
 // listHosts returns the set of the host names that the routers' rules spell out.

@@ -3,6 +3,7 @@ package doors
 import (
 	"cmp"
 	"maps"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -41,6 +42,9 @@ type Router struct {
 	whole Door
 	open  httproute.OpenPaths
 	doors []*Door
+	// hasRivals means that the router responds with 503, because two services define one of its middlewares
+	// differently. Only the labels of a whole swarm tell that.
+	hasRivals bool
 }
 
 // compareRank is positive if r gets a request that other matches too.
@@ -72,6 +76,9 @@ type routeLabels struct {
 	defs    map[string]*labels.Definitions // by service
 	// middlewares and balancers name the services that define each.
 	middlewares, balancers map[string][]string
+	// lenders, if set, returns the labels of the swarm's other services. isWholeSwarm means that there are none.
+	lenders      func() *routeLabels
+	isWholeSwarm bool
 }
 
 func readRoutes(records Records, specs map[string]swarm.ServiceSpec) *routeLabels {
@@ -130,30 +137,81 @@ func withoutDisabledRouters(all map[string]string) map[string]string {
 	return read
 }
 
-// findDefiners returns the services whose definition of a name counts for another service. Its own comes first.
-func findDefiners(definers []string, from string) []string {
-	if slices.Contains(definers, from) {
-		return []string{from}
+func (l *routeLabels) isOnEdge(service string) bool {
+	return service == formerLender || labels.WantEdge(l.specs[service].Labels)
+}
+
+func (l *routeLabels) asDefiner(service string) labels.Definer {
+	return labels.Definer{Service: service, Stack: l.specs[service].Labels[cluster.LabelStack]}
+}
+
+// findDefiners returns the services whose definition of a name counts for another service, as at the edge.
+func (l *routeLabels) findDefiners(definers []string, from string) []string {
+	if l.isOnEdge(from) {
+		definers = filter(definers, l.isOnEdge)
 	}
-	return definers
+	return labels.ChooseDefiners(definers, l.asDefiner(from), l.asDefiner)
+}
+
+// findMiddleware returns what a service means by the name of a middleware. In a whole swarm, it returns each of the
+// definitions that contradict each other, since any of them may be the one that remains.
+func (l *routeLabels) findMiddleware(from, name string) (found []usedMiddleware) {
+	if strings.HasSuffix(name, labels.FileSuffix) {
+		return []usedMiddleware{{name: name}}
+	}
+
+	// The members of a lent chain are first looked up as the lender means them.
+	if l.defs[from] == nil && l.lenders != nil {
+		if lent := l.lenders().findMiddleware(from, name); lent[0].definition != nil {
+			return lent
+		}
+	}
+
+	for _, service := range l.findDefiners(l.middlewares[name], from) {
+		m := usedMiddleware{name: name, service: service, definition: l.defs[service].Middlewares[name]}
+		if len(found) == 0 {
+			found = append(found, m)
+		} else if l.isWholeSwarm && !reflect.DeepEqual(m.definition, found[0].definition) {
+			m.isRival = true
+			found = append(found, m)
+		}
+	}
+
+	switch {
+	case len(found) > 0:
+		return found
+	case l.lenders != nil:
+		return l.lenders().findLent(name, l.isOnEdge(from))
+	}
+	return []usedMiddleware{{name: name}}
+}
+
+// findLent is [routeLabels.findMiddleware] for a service of a stack that is not among l's.
+func (l *routeLabels) findLent(name string, isOnEdge bool) []usedMiddleware {
+	for _, service := range l.middlewares[name] {
+		if l.isOnEdge(service) || !isOnEdge {
+			return l.findMiddleware(service, name)
+		}
+	}
+	return []usedMiddleware{{name: name}}
 }
 
 // usedMiddleware is a middleware of a route. Its definition is nil if none of the services has it.
 type usedMiddleware struct {
 	name, service string
 	definition    *httproute.Middleware
+	// isRival means that it contradicts another definition of the name.
+	isRival bool
 }
 
 // expand returns the middlewares that a service names, with the members of their chains, each once.
 func (l *routeLabels) expand(from string, names []string) (all []usedMiddleware) {
 	add := func(from string, names []string) {
 		for _, name := range names {
-			m := usedMiddleware{name: name}
-			if definers := findDefiners(l.middlewares[name], from); len(definers) > 0 {
-				m.service, m.definition = definers[0], l.defs[definers[0]].Middlewares[name]
-			}
-			if !slices.Contains(all, m) {
-				all = append(all, m)
+			for _, m := range l.findMiddleware(from, name) {
+				if !slices.Contains(all, m) {
+					all = append(all, m)
+				}
 			}
 		}
 	}
@@ -231,6 +289,7 @@ func (l *routeLabels) newRouter(service, name string, written *labels.Router) *R
 	var route httproute.Route
 	for _, m := range used {
 		route.Middlewares = append(route.Middlewares, *cmp.Or(m.definition, &httproute.Middleware{}))
+		r.hasRivals = r.hasRivals || m.isRival
 	}
 
 	redirects := func(m httproute.Middleware) bool { return m.RedirectScheme != nil }
@@ -269,7 +328,7 @@ func listSchemes(router *labels.Router) []string {
 // findUpstream returns the services behind a load balancer, and the port that it names or 0. If another stack defines
 // it, the router's owner stands for them.
 func (l *routeLabels) findUpstream(owner, balancer string) (services []string, target uint32) {
-	services = findDefiners(l.balancers[balancer], owner)
+	services = l.findDefiners(l.balancers[balancer], owner)
 	if len(services) == 0 {
 		return []string{owner}, 0
 	}

@@ -92,8 +92,8 @@ func (l *Doors) match(p probe) (met []*Door) {
 			break
 		}
 
-		isHidden := slices.ContainsFunc(met, func(d *Door) bool { return d.Owner == r.whole.Owner })
-		if isHidden || !slices.Contains(r.Schemes, p.scheme) || (!r.matches(&p.request) && !meetsCondition(r)) {
+		isOutranked := slices.ContainsFunc(met, func(d *Door) bool { return d.Owner == r.whole.Owner })
+		if isOutranked || !slices.Contains(r.Schemes, p.scheme) || (!r.matches(&p.request) && !meetsCondition(r)) {
 			continue
 		}
 

@@ -26,7 +26,7 @@ func (r *Router) Withdraw(serviceLabels map[string]string, addresses []string) {
 		return
 	}
 
-	prefix := "traefik.http.routers." + r.Name + "."
+	prefix := routerLabels + r.Name + "."
 	maps.DeleteFunc(serviceLabels, func(key, _ string) bool {
 		field, isOwn := strings.CutPrefix(strings.ToLower(key), prefix) // Traefik's labels are read in any case
 		return isOwn && (len(gone) == len(own) || field == "rule" || field == "priority")

@@ -84,27 +84,54 @@ func restrictionOf(label string) *cluster.Restriction {
 
 // compareDoors returns the losses of the doors that admit more than before. Doors that lose the same share a sentence.
 func compareDoors(before, after *Inventory) []Loss {
-	return describeOpenings(doors.FindOpenings(before.doors, after.doors), describeOpening)
+	openings := doors.FindOpeningsAmong(before.doors, after.doors, after.listNeighborSpecs)
+	found := describeOpenings(openings, describeOpening)
+	return appendForNames(found, sortedSet(doors.FindUnhidden(before.doors, after.doors)), Loss{
+		Kind:   shoalapi.AllowRestrictions,
+		Text:   "without the label shoal.edge=false, the edge's visitors could reach ",
+		Advice: "keep that label",
+	})
+}
+
+func (v *Inventory) listNeighborSpecs() map[string]swarm.ServiceSpec {
+	specs := map[string]swarm.ServiceSpec{}
+	for _, n := range v.rawNeighbors {
+		specs[n.Spec.Name] = *n.Spec
+	}
+	return specs
 }
 
 // compareNeighborsDoors returns the losses of other stacks: at their routes that use this stack's middlewares, and by
 // this stack's routes on their host names or to their load balancers.
 func compareNeighborsDoors(before, after *Inventory) []Loss {
 	neighbors := map[string]Neighbor{}
-	listSpecs := func() map[string]swarm.ServiceSpec {
-		specs := map[string]swarm.ServiceSpec{}
-		for _, n := range after.rawNeighbors {
-			neighbors[n.Spec.Name], specs[n.Spec.Name] = n, *n.Spec
-		}
-		return specs
+	for _, n := range after.rawNeighbors {
+		neighbors[n.Spec.Name] = n
 	}
 
-	byMiddlewares := doors.FindOpeningsElsewhere(before.doors, after.doors, listSpecs)
-	found := describeOpenings(byMiddlewares, func(o doors.Opening) (Loss, string) {
+	var former []cluster.FormerService
+	for _, n := range slices.Backward(after.formerNeighbors) {
+		former = append(former, n.Services...)
+	}
+
+	borrowers := doors.CompareBorrowers(before.doors, after.doors, after.listNeighborSpecs, former)
+	found := describeOpenings(borrowers.Openings, func(o doors.Opening) (Loss, string) {
 		return describeBorrowersOpening(o, neighbors[o.Door.Owner])
 	})
+	for _, d := range borrowers.Blocked {
+		n := neighbors[d.Owner]
+		loss := Loss{
+			Kind:           shoalapi.AllowRoutes,
+			Text:           n.describe() + " would get two definitions of a middleware, and respond with 503",
+			Advice:         "give this stack's middleware another name, or the same settings",
+			HarmsProtected: n.IsProtected,
+		}
+		if !slices.Contains(found, loss) {
+			found = append(found, loss)
+		}
+	}
 
-	byRouters := doors.FindWaysIntoOthers(before.doors, after.doors, listSpecs)
+	byRouters := doors.FindWaysIntoOthers(before.doors, after.doors, after.listNeighborSpecs)
 	return append(found, describeOpenings(byRouters, func(o doors.Opening) (Loss, string) {
 		if n, isUncovered := neighbors[o.Door.Owner]; isUncovered {
 			loss, subject := describeBorrowersOpening(o, n)
@@ -113,11 +140,16 @@ func compareNeighborsDoors(before, after *Inventory) []Loss {
 		}
 
 		n, check := neighbors[o.Closed.Owner], strings.ReplaceAll(o.Check.String(), "%", "%%")
-		return Loss{
+		loss := Loss{
 			Text:           "visitors whom the " + check + " of " + n.describe() + " keeps out could reach %s",
 			Advice:         "give " + o.Door.Owner + " the same restriction",
 			HarmsProtected: n.IsProtected,
-		}, o.Door.Address
+		}
+		if o.Door.Port != nil {
+			loss.Advice = "remove the port, or bind it to 127.0.0.1"
+			return loss, fmt.Sprintf("%s on port %d", o.Door.Owner, o.Door.PortNumber())
+		}
+		return loss, o.Door.Address
 	})...)
 }
 

@@ -59,7 +59,9 @@ func InspectStack(
 		describeIdleRestrictions(snap, name), describeBypasses(snap, name), describeOpenDatabases(snap, name),
 		describeAwaited(snap, name))
 
+	var blockedRoutes map[string][]string
 	if !isBrief {
+		blockedRoutes = control.DescribeBlockedRoutes(reader, snap, name)
 		out.ChangesByHand = findHandChanges(snap, name).listUndoneByDeploy(snap)
 		out.Alerts = listFiringAlerts(reader, snap, name, now)
 	}
@@ -123,6 +125,7 @@ func InspectStack(
 			EarlyFindings:  status.ListEarlyFindings(snap, s, now),
 			RequiresSignIn: requiresSignIn,
 			HasOpenPaths:   hasOpenPaths,
+			BlockedRoutes:  blockedRoutes[s.Spec.Name],
 		})
 	}
 

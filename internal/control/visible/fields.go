@@ -129,7 +129,7 @@ var publicFields = map[string]string{
 	"intent.Intent":             "Reason Until Trouble IsInMaintenance",
 	"shoalapi.Stage":            "Name Services State",
 	"shoalapi.StackService": "Name ID Verdict State Reason Findings EarlyFindings IsDown WaitsFor Revision Ports " +
-		"Steps Canary RequiresSignIn HasOpenPaths Outage",
+		"Steps Canary RequiresSignIn HasOpenPaths Outage BlockedRoutes",
 	"shoalapi.Outage": "Length Patience",
 	"cluster.Outcome": "Number ID Origin State Service WentBack Stayed Migrated WasLive WasWritten " +
 		"KeptRestrictions SetAside Connected LeftDataAlone OtherWriters",

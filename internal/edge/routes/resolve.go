@@ -35,6 +35,10 @@ type source struct {
 	err     error // why the labels are refused, which blocks their routes
 }
 
+func (s source) asDefiner() labels.Definer {
+	return labels.Definer{Service: s.service.Spec.Name, Stack: s.service.Spec.Labels[cluster.LabelStack]}
+}
+
 // resolver resolves the names in labels.
 type resolver struct {
 	snap        *store.Snapshot
@@ -128,28 +132,24 @@ func indexDefinitions(sources []source) map[string][]source {
 	return index
 }
 
-// findDefinition returns the services that define a name: from if it does, or else all others, which must agree.
+// findDefinition returns the services whose definition of a name counts for from. They must agree.
 func findDefinition[T any](
 	r *resolver,
 	from source,
 	kind, name string,
 	get func(*labels.Definitions) *T,
 ) ([]source, error) {
-	if get(from.defs) != nil {
+	if get(from.defs) != nil { // the usual case needs no other service's labels
 		return []source{from}, nil
 	}
 
 	what := fmt.Sprintf("%s %q", kind, name)
-	var found []source
-	for _, src := range r.definers()[name] {
-		if get(src.defs) == nil {
-			continue
-		}
-		if len(found) > 0 && !reflect.DeepEqual(get(found[0].defs), get(src.defs)) {
+	all := slices.DeleteFunc(slices.Clone(r.definers()[name]), func(src source) bool { return get(src.defs) == nil })
+	found := labels.ChooseDefiners(all, from.asDefiner(), source.asDefiner)
+	for _, src := range found {
+		if !reflect.DeepEqual(get(found[0].defs), get(src.defs)) {
 			return nil, disagreementError{[2]string{found[0].service.Spec.Name, src.service.Spec.Name}, what}
 		}
-
-		found = append(found, src)
 	}
 	if len(found) == 0 {
 		return nil, fmt.Errorf("%s is not defined: add its labels to any service", what)

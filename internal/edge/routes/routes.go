@@ -1,7 +1,7 @@
 // Package routes combines the labels of all services into the edge's routing table, and derives the [httproute.Config] from
 // it and the records. It is pure.
 //
-// It decides what a name in a label refers to, which of two routes wins, and which host names need a certificate.
+// It resolves the names in labels, and decides which of two routes wins, and which host names need a certificate.
 package routes
 
 import (

@@ -64,6 +64,10 @@ func TestBuild(t *testing.T) {
 		router = "a .routers.r.rule=Host(`a.test`)"
 		usesM  = router + " .routers.r.middlewares=m@docker"
 		prefix = " .middlewares.m.addprefix.prefix="
+		inS    = " com.docker.stack.namespace=s"
+		inT    = " com.docker.stack.namespace=t"
+		usesLB = " .routers.r.rule=Host(`a.test`) .routers.r.service=lb"
+		lb     = " .services.lb.loadbalancer.server.port=81"
 		auth   = usesM + " com.docker.stack.namespace=s .middlewares.m.forwardauth.address="
 	)
 
@@ -96,6 +100,19 @@ func TestBuild(t *testing.T) {
 		"own middleware first": {[]string{usesM + prefix + "/a", "b" + prefix + "/b"}, []string{"[a]:80 /a;"}},
 		"ambiguous": {[]string{usesM, "b" + prefix + "/b", "c" + prefix + "/c"},
 			[]string{"blocked; services b and c define"}},
+		"own stack's middleware first": {[]string{usesM + inS, "b" + prefix + "/b" + inT, "c" + prefix + "/c" + inS},
+			[]string{"[a]:80 /c;"}},
+		"another stack's middleware": {[]string{usesM + inS, "b" + prefix + "/b" + inT}, []string{"[a]:80 /b;"}},
+		"own stack's tasks first": {[]string{"a" + usesLB + inS, "b" + lb + inT, "c" + lb + inS},
+			[]string{"[c]:81;"}},
+		"blue and green with one router": {
+			[]string{"a" + usesLB + inS, "b" + lb + inS, "c" + usesLB + inT, "d" + lb + inT},
+			[]string{"[b d]:81;"},
+		},
+		"blue and green behind a third stack": {
+			[]string{"a" + usesLB + " com.docker.stack.namespace=u", "b" + lb + inS, "d" + lb + inT},
+			[]string{"[b d]:81;"},
+		},
 		"missing": {[]string{usesM}, []string{`blocked; middleware "m" is not defined`}},
 		"chain": {[]string{usesM + " .middlewares.m.chain.middlewares=n,n .middlewares.n.addprefix.prefix=/n"},
 			[]string{"[a]:80 /n /n;"}},

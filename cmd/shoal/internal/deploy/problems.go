@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -21,6 +22,16 @@ func (s *Survey) listMissed() (names []string) {
 	for _, c := range s.ChangesByHand {
 		if c.IsDown {
 			names = append(names, c.Service)
+		}
+	}
+	return names
+}
+
+// listBlocked returns the services with a route that responds with 503 because of its labels.
+func (s *Survey) listBlocked() (names []string) {
+	for _, service := range s.Services {
+		if len(service.BlockedRoutes) > 0 {
+			names = append(names, service.Name)
 		}
 	}
 	return names
@@ -47,6 +58,12 @@ func (s *Survey) describeProblems() string {
 
 	for _, name := range s.listMissed() {
 		add("DOWN", name+" was removed: deploy the stack again, with or without that service")
+	}
+
+	for _, service := range s.Services {
+		for _, route := range service.BlockedRoutes {
+			add("DOWN", service.Name+": "+daemon.Printable(route))
+		}
 	}
 
 	alerts := slices.Clone(s.Alerts)
@@ -105,6 +122,9 @@ func (s *Survey) describeOutage() error {
 	}
 	if missed := s.listMissed(); len(missed) > 0 {
 		states = append(states, subjectWithVerb(missed, "was", "were")+" removed")
+	}
+	if blocked := s.listBlocked(); len(blocked) > 0 {
+		states = append(states, subjectWithVerb(blocked, "has", "have")+" a route that responds with 503")
 	}
 	return fmt.Errorf("stack %s does not serve: %s", s.name, strings.Join(states, "; "))
 }

@@ -393,7 +393,7 @@ func (s *Survey) Verdict(ctx context.Context, cli *dryrun.Cli) error {
 	case len(s.Unmigrated) > 0:
 		return fmt.Errorf("stack %s has data that is older than its code:\n"+
 			"deploy it again, which runs the migrations", s.name)
-	case len(down) > 0, len(s.listMissed()) > 0:
+	case len(down) > 0, len(s.listMissed()) > 0, len(s.listBlocked()) > 0:
 		return wrappedError{s.describeOutage()}
 	}
 	return nil

@@ -1,0 +1,119 @@
+package stacks_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+// takeStep makes a request: "rm SERVICE", or a service's name and its labels. A leading dot stands for traefik.http,
+// and the word port publishes one.
+func (w *twoStacks) takeStep(step string) error {
+	words := strings.Fields(strings.ReplaceAll(step, " .", " traefik.http."))
+	if words[0] == "rm" {
+		return w.Control.RemoveService(w.root, words[1])
+	}
+
+	var settings []string
+	for _, word := range words[1:] {
+		if key, value, isLabel := strings.Cut(word, "="); isLabel {
+			settings = append(settings, label(key, value))
+		} else {
+			settings = append(settings, hostPort(8610))
+		}
+	}
+	return w.deploy(w.root, words[0], settings...)
+}
+
+const (
+	usesGate   = " .routers.r.rule=Host(`pay.test`) .routers.r.middlewares=gate"
+	narrowGate = " .middlewares.gate.ipallowlist.sourcerange=10.0.0.0/24"
+	wideGate   = " .middlewares.gate.ipallowlist.sourcerange=10.0.0.0/8"
+	balancer   = " .services.app.loadbalancer.server.port=80"
+	openSite   = balancer + " .routers.s.rule=Host(`pay.test`)"
+	guardsPath = " .routers.g.rule=Host(`pay.test`)&&PathPrefix(`/admin`) .routers.g.service=app" +
+		" .routers.g.middlewares=gate" + narrowGate
+)
+
+// The stack pay is protected before the last step.
+func TestNamesThatStacksShare(t *testing.T) {
+	const (
+		own     = "pay_web" + usesGate + narrowGate
+		lent    = "infra_mw" + narrowGate + "|pay_web" + usesGate
+		guarded = "pay_web" + openSite + "|login_web" + guardsPath
+		hidden  = "pay_web shoal.edge=false .routers.r.rule=Host(`pay.test`)"
+		front   = " .routers.r.rule=Host(`stg.test`) .routers.r.service=app"
+		opens   = "keeps out could reach"
+	)
+
+	for _, c := range []struct{ name, steps, refusal string }{
+		{"a definition falls to a wider one", own + "|wiki_web" + wideGate + "|pay_web" + usesGate, opens},
+		{"a lent one is replaced by a wider one", lent + "|pay_web" + usesGate + wideGate, opens},
+		{"a second lender disagrees", lent + "|platform_mw" + wideGate, "503"},
+		{"the first of two lenders goes", lent + "|platform_mw" + wideGate + "|rm infra_mw", opens},
+		{"a lender returns under another name", lent + "|rm infra_mw|platform_mw" + wideGate, opens},
+		{"a neighbor fills a gap", own + "|pay_web" + usesGate + "|wiki_web" + wideGate, opens},
+		{"a copy loses its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
+			" .routers.r.service=app|stg_app" + balancer + "|stg_web" + front + "|stg_app", opens},
+		{"a hidden site appears", hidden + "|pay_web .routers.r.rule=Host(`pay.test`)", "shoal.edge=false"},
+		{"the same after a removal", hidden + "|rm pay_web|pay_web shoal.http=pay.test", "shoal.edge=false"},
+		{"a port around a neighbor's guard", guarded + "|pay_web port" + openSite, opens},
+		{"a host around a neighbor's guard", guarded + "|pay_web shoal.http=new.test" + openSite, "new.test/admin"},
+
+		{"a definition moves to a lender", own + "|infra_mw" + narrowGate + "|pay_web" + usesGate, ""},
+		{"a lent one is copied", lent + "|pay_web" + usesGate + narrowGate, ""},
+		{"a second lender agrees", lent + "|platform_mw" + narrowGate, ""},
+		{"and then the first goes", lent + "|platform_mw" + narrowGate + "|rm infra_mw", ""},
+		{"the only lender goes", lent + "|rm infra_mw", ""},
+		{"and returns", lent + "|rm infra_mw|infra_mw" + narrowGate, ""},
+		{"a borrower returns", "infra_mw .middlewares.gate.compress=true|pay_web" + usesGate + "|rm pay_web|pay_web" +
+			usesGate, ""},
+		{"a copy has its own definition", "pay_mw" + narrowGate + "|pay_web" + usesGate + "|stg_mw" + wideGate, ""},
+		{"a hidden site stays hidden", hidden + "|rm pay_web|" + hidden, ""},
+		{"a guarded site changes", guarded + "|pay_web .routers.s.priority=2" + openSite, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w, steps := newEdgeSwarm(t), strings.Split(c.steps, "|")
+			for _, step := range steps[:len(steps)-1] {
+				w.want(w.takeStep(step), "")
+			}
+
+			stack, write := &cluster.Stack{ID: "pay"}, store.Create
+			if old, exists := store.Get[*cluster.Stack](w.Replica(), "pay"); exists {
+				stack, write = cluster.ShallowCopy(old), store.PutSpec
+			}
+			stack.IsProtected = true
+			w.put(write(stack))
+
+			err := w.takeStep(steps[len(steps)-1])
+			got := strings.Join(strings.Fields(fmt.Sprint(err)), " ")
+			if (err == nil) != (c.refusal == "") || !strings.Contains(got, c.refusal) {
+				t.Errorf("got %v, want the refusal %q", err, c.refusal)
+			}
+		})
+	}
+}
+
+func TestAPreviewKeepsThePathThatANeighborGuards(t *testing.T) {
+	elsewhere := strings.Replace(guardsPath, "service=app", "service=other", 1)
+	for guard, keepsRoute := range map[string]bool{guardsPath: false, elsewhere: true} {
+		w := newPreviewSwarm(t)
+		w.want(w.takeStep("shop_web"+openSite), "")
+		w.want(w.takeStep("login_web"+guard), "")
+
+		spec := w.specWith("shop--a_web", router("s", "rule", "Host(`pay.test`)"),
+			label("traefik.http.services.app.loadbalancer.server.port", "80"))
+		sub := stackOf(shoalapi.SubmittedService{Spec: spec})
+		w.want(errorOf(w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)), "")
+
+		i := slices.IndexFunc(w.Replica().StackServices("shop--a"), (*cluster.Service).WantsEdge)
+		if (i >= 0) != keepsRoute {
+			t.Errorf("with%s: got a route: %t, want %t", guard, i >= 0, keepsRoute)
+		}
+	}
+}
