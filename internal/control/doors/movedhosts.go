@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// This file compares a stack's new routes with what another stack has, or had, on the same host names.
+// This file compares a stack's new routes and ports with what another stack has, or had, at the same addresses.
 
 // ListNewRoutes returns the routes of after whose requests have reached no service of before.
 func ListNewRoutes(before, after *Doors) []*Door {
@@ -65,4 +65,41 @@ func FindTakenOver(lost, after *Doors, routes []*Door) []Opening {
 		// Another program knows nothing of the path that falls to it.
 		return !o.Door.isInherited || MayRunSameProgram(new(lost.specs[o.Closed.Owner]), new(after.specs[o.Door.Owner]))
 	})
+}
+
+// OmitLostPorts returns the ports whose numbers none of the former services has lost.
+func OmitLostPorts(ports []*Door, former []cluster.FormerService) []*Door {
+	lost := map[string]bool{}
+	for _, f := range former {
+		for _, key := range f.Lost {
+			lost[key] = true
+		}
+	}
+	return filter(ports, func(d *Door) bool { return !lost[d.Address] })
+}
+
+// FindTakenPorts returns what some of the list's ports open, if another stack has lost them with the same program.
+func (l *Doors) FindTakenPorts(ports []*Door, former []cluster.FormerService) (found []Opening) {
+	if len(OmitLostPorts(ports, former)) == len(ports) {
+		return nil
+	}
+
+	lost, last := List(nil, nil).WithFormer(former).recall(), map[string]*Door{}
+	for _, old := range filter(lost.All, (*Door).isPort) {
+		last[old.Address] = old
+	}
+
+	for _, d := range ports {
+		old := last[d.Address]
+		if old == nil || !MayRunSameProgram(new(lost.specs[old.Owner]), new(l.specs[d.Owner])) {
+			continue
+		}
+
+		for _, check := range old.Checks {
+			if check.Kind != OffBalancer && !slices.ContainsFunc(d.Checks, check.isKeptBy) && d.Reach != OnlyNodes {
+				found = append(found, Opening{Door: d, Closed: old, Check: check})
+			}
+		}
+	}
+	return found
 }

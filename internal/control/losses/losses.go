@@ -81,6 +81,7 @@ type Inventory struct {
 	neighbors    func() []*service
 	rawNeighbors []Neighbor
 
+	former          []cluster.FormerService
 	formerNeighbors []FormerNeighbor
 	isInMaintenance bool
 }
@@ -116,7 +117,7 @@ type Loss struct {
 func Derive(stack Stack) *Inventory {
 	has := &Inventory{inputs: stack.Inputs, stored: stack.Stored, checkpointed: stack.Checkpointed}
 	has.isFromGit, has.dropped, has.rawNeighbors = stack.IsFromGit, stack.Dropped, stack.Neighbors
-	has.volumes = stack.Volumes
+	has.volumes, has.former = stack.Volumes, stack.Former
 	has.formerNeighbors, has.isInMaintenance = stack.FormerNeighbors, stack.IsInMaintenance
 	has.doors = doors.List(nil, stack.Specs).WithFormer(stack.Former).WithDropped(stack.Dropped)
 	for _, name := range sortedKeys(stack.Specs) {
@@ -178,6 +179,7 @@ func Compare(before, after *Inventory) []Loss {
 		compareDoors(before, after),
 		compareNeighborsDoors(before, after),
 		findMovedHosts(before, after),
+		findMovedPorts(before, after),
 		findMovesToHostNetwork(before, after),
 		compareEgress(before, after),
 	)

@@ -66,6 +66,8 @@ func addSetting(spec *swarm.ServiceSpec, word string) {
 	case key == "secret":
 		file := &swarm.SecretReferenceFileTarget{Name: "pw"}
 		c.Secrets = append(c.Secrets, &swarm.SecretReference{SecretID: value, SecretName: "s_pw", File: file})
+	case key == cluster.LabelNetworkOf:
+		c.Labels = map[string]string{key: value}
 	case key == "PW":
 		c.Env = append(c.Env, word)
 	default:
@@ -159,6 +161,10 @@ func TestCompareSpecs(t *testing.T) {
 		{"a closed port", "s_db" + local, "s_db", ""},
 		{"no egress list", "s_db shoal.egress=none", "s_db", "restrictions"},
 		{"the same, renamed and built", "s_w shoal.egress=none", "s_worker" + built("worker", "1"), "restrictions"},
+		{"a sidecar that leaves its egress list", "s_vpn shoal.egress=none; s_w shoal.network-of=vpn",
+			"s_vpn shoal.egress=none; s_w", "restrictions"},
+		{"one that takes it along", "s_vpn shoal.egress=none; s_w shoal.network-of=vpn",
+			"s_vpn shoal.egress=none; s_w shoal.egress=none", ""},
 		{"another program in its place", "s_w shoal.egress=none", "s_cache image=redis", ""},
 		{"a lost allowlist", "s_web" + host + office, "s_web" + host, "restrictions"},
 		{"a narrower one", "s_web" + host + office, "s_web" + host + uses + "m" + list + "10.0.0.7", ""},

@@ -1,6 +1,7 @@
 package losses
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -86,6 +87,29 @@ func findMovedHosts(before, after *Inventory) (found []Loss) {
 			Advice:    "deploy the route when the maintenance is over",
 			OnlyWarns: true,
 		})
+	}
+	return found
+}
+
+// findMovedPorts returns what opens when a published port comes from another stack, and its checks stay behind.
+func findMovedPorts(before, after *Inventory) (found []Loss) {
+	had := before.doors.ListAddresses()
+	ports := slices.DeleteFunc(slices.Clone(after.doors.All), func(d *doors.Door) bool {
+		return d.Port == nil || d.Port.PublishedPort == 0 || had[d.Address]
+	})
+
+	// Only the stack that has had a port last says anything about it. That may be this one.
+	ports = doors.OmitLostPorts(ports, before.former)
+	for _, n := range after.formerNeighbors {
+		openings := after.doors.FindTakenPorts(ports, n.Services)
+		found = append(found, describeOpenings(openings, func(o doors.Opening) (Loss, string) {
+			former := n.describe(o.Closed.Owner)
+			return Loss{
+				Text:   "clients whom " + former + " kept out could reach " + o.Door.Owner + " on port %s",
+				Advice: "give the port the same bind address and IP allowlist",
+			}, fmt.Sprint(o.Door.PortNumber())
+		})...)
+		ports = doors.OmitLostPorts(ports, n.Services)
 	}
 	return found
 }

@@ -277,7 +277,7 @@ func compareEgress(before, after *Inventory) (found []Loss) {
 		for _, s := range findEgressHeirs(old, before, after) {
 			isReplaced := s.name == old.name || slices.Contains(after.dropped, old.name) ||
 				(before.find(old.name) != nil && after.find(old.name) == nil)
-			if !isReplaced || !widensEgress(old.spec, s.spec) {
+			if !isReplaced || !widensEgress(before.findNetworkOwner(old), after.findNetworkOwner(s)) {
 				continue
 			}
 
@@ -290,6 +290,16 @@ func compareEgress(before, after *Inventory) (found []Loss) {
 		}
 	}
 	return found
+}
+
+// findNetworkOwner returns the spec whose egress list applies to a service: that of the service whose network it joins,
+// or else its own.
+func (v *Inventory) findNetworkOwner(s *service) *swarm.ServiceSpec {
+	donor := containerOf(s.spec).Labels[cluster.LabelNetworkOf]
+	if owner := v.find(s.spec.Labels[cluster.LabelStack] + "_" + donor); donor != "" && owner != nil {
+		return owner.spec
+	}
+	return s.spec
 }
 
 // findEgressHeirs returns the service itself, or, if it has left the files, its [doors.FindEgressHeirs].

@@ -302,7 +302,7 @@ func ListKeptRestrictions(snap *store.Snapshot, stack string) []shoalapi.KeptRes
 		add(shoalapi.RestrictionMaintenance, "visitors get the maintenance page")
 	}
 	for _, answer := range listLoopbackPorts(snap, stack) {
-		add(nameLoopbackPort(stack, answer), "the port is only for 127.0.0.1")
+		add(nameLoopbackPort(stack, answer), describeLoopbackPort(snap, stack, answer))
 	}
 	for _, r := range listHandRestrictions(snap, stack) {
 		add(nameHandRestriction(stack, r), "closed by hand: "+describeSettings(r))

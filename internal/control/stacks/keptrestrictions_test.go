@@ -296,3 +296,22 @@ func TestADatabaseBehindNATGetsTheQuestion(t *testing.T) {
 		}
 	})
 }
+
+func TestAnAnswerSaysThatItsPortWasOpenedByHand(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		isOpen := func() bool {
+			all, err := r.stacks.KeptRestrictions(r.Context(), "s")
+			return err != nil || !strings.Contains(fmt.Sprint(all), "the port is only for 127.0.0.1")
+		}
+
+		r.answerLoopback()
+		if isOpen() {
+			r.Error("the answered port is called open")
+		}
+
+		r.updateByHand("s_db", func(s *swarm.ServiceSpec) { cluster.Exposure{}.ApplyTo(s, cluster.PortAccess) })
+		if !isOpen() {
+			r.Error("the opened port is said to be only for 127.0.0.1")
+		}
+	})
+}

@@ -41,6 +41,18 @@ func listLoopbackPorts(snap *store.Snapshot, name string) []cluster.LoopbackPort
 	return answers
 }
 
+// describeLoopbackPort says whether an answer is in force. Docker's client and changes by hand do not apply it.
+func describeLoopbackPort(snap *store.Snapshot, stack string, answer cluster.LoopbackPort) string {
+	for _, s := range snap.StackServices(stack) {
+		for _, port := range listAnsweredPorts(answer, &s.Spec, false) {
+			if !isOnlyOnLoopback(&s.Spec, port) {
+				return "chosen for 127.0.0.1, but now published on other addresses"
+			}
+		}
+	}
+	return "the port is only for 127.0.0.1"
+}
+
 // storableLoopbackPorts returns answers without what an older manager would drop.
 func storableLoopbackPorts(snap *store.Snapshot, answers []cluster.LoopbackPort) (stored []cluster.LoopbackPort) {
 	for _, answer := range answers {

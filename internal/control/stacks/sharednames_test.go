@@ -64,7 +64,10 @@ func TestNamesThatStacksShare(t *testing.T) {
 		{"the same after a removal", hidden + "|rm pay_web|pay_web shoal.http=pay.test", "shoal.edge=false"},
 		{"a port around a neighbor's guard", guarded + "|pay_web port" + openSite, opens},
 		{"a host around a neighbor's guard", guarded + "|pay_web shoal.http=new.test" + openSite, "new.test/admin"},
+		{"a port from another stack", "big_db port shoal.publish.from=10.0.0.7|rm big_db|pay_db port", "port 8610"},
 
+		{"a port that moves with its list", "big_db port shoal.publish.from=10.0.0.7|rm big_db|" +
+			"pay_db port shoal.publish.from=10.0.0.7", ""},
 		{"a definition moves to a lender", own + "|infra_mw" + narrowGate + "|pay_web" + usesGate, ""},
 		{"a lent one is copied", lent + "|pay_web" + usesGate + narrowGate, ""},
 		{"a second lender agrees", lent + "|platform_mw" + narrowGate, ""},
