@@ -154,6 +154,8 @@ func updateFailed(w *World, s *service) Verdict {
 	}
 
 	switch {
+	case s.Intent.Reason == intent.Restoring: // it stops a running hook, which pauses the update that it replaces
+		return unknown()
 	case status.HasHealedRestart(w.snap, s.Service, w.now):
 		return fine("is up after its restart")
 	case u.State == swarm.UpdateStatePaused, u.State == swarm.UpdateStateRollbackPaused:
