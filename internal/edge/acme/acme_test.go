@@ -200,8 +200,8 @@ func TestNoOrderForAnotherServersName(t *testing.T) {
 }
 
 func TestNoAdviceToLeaveCloudflaresProxy(t *testing.T) {
-	proxy := reach.CloudflareSubnets()[0].Addr().Next() // it is only named
-	if got := new(issuer).describeStranger(proxy).Error(); !strings.Contains(got, "origin certificate") {
+	addr := reach.CloudflareSubnets()[0].Addr().Next() // it is only named
+	if got := new(issuer).describeStranger(addr).Error(); !strings.Contains(got, "origin certificate") {
 		t.Errorf("got %q, want the ways that keep the proxy", got)
 	}
 }
