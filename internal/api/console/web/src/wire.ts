@@ -1274,6 +1274,7 @@ export interface VolumeRow {
   LastMove?: MoveStatus | null;
   Problems?: VolumeProblem[] | null;
   Backup: BackupState;
+  BackupNote?: string;
   EarlierPasswords?: EarlierPassword[];
   Stack: string;
 }
