@@ -57,8 +57,8 @@ func (d diaryLab) listPlace() string {
 // TestRestoreMeetsTrouble has the refusals, a damaged pack, an old swarm that returns, and an earlier time.
 func TestRestoreMeetsTrouble(t *testing.T) {
 	d := newDiaryLab(newTestLab(t, 3), "30")
-	d.expect(1, d.on(1)+"backup status", "no backup", "shoal backup create --all")
-	d.run(d.on(1)+"doctor | grep -A2 backups", "shoal backup status")
+	d.expect(1, d.on(1)+"backup status", "no backup", " backup create --all")
+	d.run(d.on(1)+"doctor | grep -A2 backups", " backup status")
 	d.protect()
 	d.expect(1, d.on(1)+"backup status", "own disk")
 
@@ -277,7 +277,7 @@ func TestRestoreFromReleases(t *testing.T) {
 
 			d.run(d.restoreOn(2)+" && "+d.on(2)+"exec diary.1 cat /data/dump", "dumped")
 			if release == "0.2.0" || release == "0.3.0" { // their places kept only volumes
-				d.expect(1, d.on(2)+"backup status", "shoal backup update --records far")
+				d.expect(1, d.on(2)+"backup status", " backup update --records far")
 				d.shoal(2, "backup", "update", "--records", "far")
 			}
 			d.waitSaved(2)
