@@ -18,7 +18,22 @@ import (
 // TestNoEditOpensAnEndpointUnsaid runs some seeds of package exposure with real packets and tokens. Hosts 3 and 4 are
 // no nodes, but the clients that allowlists name.
 func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
-	const seeds, versions = 2, 8
+	const seeds = 2
+
+	var counts exposure.Counts
+	for seed := uint64(1); seed <= seeds; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { counts.Add(checkExposure(t, seed)) })
+	}
+
+	t.Logf("%+v", counts)
+	if counts.Opened == 0 {
+		t.Error("no edit has let anybody in: choose other seeds")
+	}
+}
+
+// checkExposure plays a seed in a swarm of its own, since a swarm remembers what a removed stack has kept closed.
+func checkExposure(t *testing.T, seed uint64) exposure.Counts {
+	const versions = 8
 
 	tl := newTestLab(t, 4)
 	tl.createSwarm(2, 1)
@@ -35,14 +50,8 @@ func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
 
 	tester, err := exposure.NewTester(s, t.TempDir())
 	tl.check(err)
-	for seed := range uint64(seeds) {
-		tl.check(tester.Check(seed+1, versions))
-	}
-
-	t.Logf("%+v", tester.Counts)
-	if tester.Counts.Opened == 0 {
-		t.Error("no edit has let anybody in: choose other seeds")
-	}
+	tl.check(tester.Check(seed, versions))
+	return tester.Counts
 }
 
 // exposedLab implements [exposure.Swarm].
