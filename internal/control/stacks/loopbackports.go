@@ -41,7 +41,7 @@ func listLoopbackPorts(snap *store.Snapshot, name string) []cluster.LoopbackPort
 	return answers
 }
 
-// describeLoopbackPort says whether an answer is in force. Docker's client and changes by hand do not apply it.
+// describeLoopbackPort returns a port's choice and its state. Docker's client and changes by hand do not apply it.
 func describeLoopbackPort(snap *store.Snapshot, stack string, answer cluster.LoopbackPort) string {
 	for _, s := range snap.StackServices(stack) {
 		for _, port := range listAnsweredPorts(answer, &s.Spec, false) {

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// nameUses says what has the name of a source's volume. The named volume bind-x has the same name as that of ./x.
+// nameUses records what has the name of a source's volume. The named volume bind-x is named like that of ./x.
 type nameUses struct {
 	// isDeclared is set if the files mount a named volume with that name. An external one is meant to be the source's.
 	isDeclared bool
