@@ -136,6 +136,8 @@ func (v view) observe(self holder, sets []dnszone.Set, elapsed time.Duration) (n
 			next.others[value] = sighting{lease: l, witnessed: v.rounds > 0}
 			if next.others[value].isResponsible() {
 				next.unserved = 0
+			} else if v.mayHaveMissedResponsibleRenewal(l) {
+				next.unserved = min(next.unserved, elapsed)
 			}
 		}
 	}

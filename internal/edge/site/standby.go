@@ -27,6 +27,17 @@ func (s sighting) isResponsible() bool {
 // served for one interval after its last renewal, so the name has then been without it for a TTL.
 func takeoverDelay(ttl time.Duration) time.Duration { return ttl + renewalInterval(ttl) }
 
+// mayHaveMissedResponsibleRenewal reports whether the holder of current was responsible at the last read, and has
+// renewed more than once since. A site writes at once when its tasks fail, which can replace a lease before it is read.
+func (v view) mayHaveMissedResponsibleRenewal(current lease) bool {
+	for _, last := range v.others {
+		if last.swarm == current.swarm && last.isResponsible() && current.renewals-last.renewals > 1 {
+			return true
+		}
+	}
+	return false
+}
+
 // decideAsStandby returns the own lease with or without a claim. v must hold the zone as it was just read.
 func (v *view) decideAsStandby(self lease, want treatment) lease {
 	others := slices.Collect(maps.Values(v.others))

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/edge/dnszone"
 	"shoal.dev/shoal/internal/edge/dnszone/zonetest"
 )
 
@@ -103,6 +104,24 @@ func TestStandbyTakesOver(t *testing.T) {
 		w.berlin.restart()
 		w.wantAddrs(0, berlinAddr)
 	})
+}
+
+func TestStandbyCountsARenewalThatItMissed(t *testing.T) {
+	const round = testTTL / 5
+	self := lease{holder: holder{"berlin", "0c77e2b4"}, ttl: testTTL, isStandby: true}
+	read := func(v view, renewals uint16, isUp bool) view {
+		primary := lease{holder: holder{"paris", "5f3a09c1"}, ttl: testTTL, renewals: renewals, up: isUp}
+		next, _ := v.plan(self, serve, []dnszone.Set{{Values: primary.encode()}, {}, {}}, round)
+		return next
+	}
+	beforeFailure := read(read(view{}, 1, true), 1, true)
+
+	if got := read(beforeFailure, 2, false).unserved; got != 2*round {
+		t.Errorf("after no missed renewal: unserved for %s, want %s", got, 2*round)
+	}
+	if got := read(beforeFailure, 3, false).unserved; got != round {
+		t.Errorf("after a missed renewal: unserved for %s, want %s", got, round)
+	}
 }
 
 func TestStandbyStaysOut(t *testing.T) {
