@@ -68,6 +68,7 @@ func TestMetricsOutliveTheirSources(t *testing.T) {
 
 func TestMetricsWithoutQuorum(t *testing.T) {
 	runScenarioWith(t, runOptions{HistorySize: "1GB"}, 3, 0, func(t *testing.T, w *world) {
+		advanceTime(usage.Interval) // a node that has only just joined would get no task
 		w.createService(t, "web", 3)
 		advanceTime(3 * usage.Interval)
 		w.hosts[1].crash(true)
