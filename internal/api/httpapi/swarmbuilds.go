@@ -11,6 +11,7 @@ import (
 	"io"
 	"io/fs"
 	"net/http"
+	"path"
 	"sync"
 	"time"
 
@@ -139,6 +140,7 @@ type clientContext struct {
 
 func newClientContext(body *bufio.Reader, count int, out *buildEventWriter) *clientContext {
 	return &clientContext{body, out, sync.OnceValues(func() (files []engine.BuildFile, err error) {
+		listed := contextTree{".": true}
 		for left := maxBuildFileList; len(files) < count; {
 			var f shoalapi.BuildFile
 			size, err := readJSONLine(body, left, &f)
@@ -146,8 +148,8 @@ func newClientContext(body *bufio.Reader, count int, out *buildEventWriter) *cli
 				return nil, fmt.Errorf("read the list of files: %w", err)
 			}
 
-			if !isPlainEntry(f) {
-				return nil, fmt.Errorf("%q is neither a file, a folder nor a symbolic link", f.Path)
+			if err := listed.add(f); err != nil {
+				return nil, err
 			}
 
 			files, left = append(files, engine.BuildFile(f)), left-size
@@ -155,6 +157,28 @@ func newClientContext(body *bufio.Reader, count int, out *buildEventWriter) *cli
 
 		return files, nil
 	})}
+}
+
+// contextTree holds the paths of a context's entries so far, and whether each is a folder.
+type contextTree map[string]bool
+
+// add accepts only an entry that an ordinary folder could have. BuildKit creates the entries as root, and its own
+// check lets "." pass, by which a link would replace the context's folder.
+func (t contextTree) add(f shoalapi.BuildFile) error {
+	_, isListed := t[f.Path]
+	switch {
+	case !fs.ValidPath(f.Path) || f.Path == ".":
+		return fmt.Errorf("%q is not a path inside the context", f.Path)
+	case isListed:
+		return fmt.Errorf("%q is listed twice", f.Path)
+	case !t[path.Dir(f.Path)]:
+		return fmt.Errorf("%q is not in a folder that is listed before it", f.Path)
+	case !isPlainEntry(f):
+		return fmt.Errorf("%q is neither a file, a folder nor a symbolic link", f.Path)
+	}
+
+	t[f.Path] = f.Mode.IsDir()
+	return nil
 }
 
 // isPlainEntry reports whether f is no device and no hard link, which the daemon would create as root.

@@ -5,7 +5,9 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"encoding/json"
 	"io"
+	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -75,8 +77,43 @@ func TestBuildForSwarm(t *testing.T) {
 	}
 }
 
+// BuildKit writes the list's entries as root, so it gets only what a folder could hold.
+func TestAContextIsAnOrdinaryFolder(t *testing.T) {
+	folder := func(name string) shoalapi.BuildFile { return shoalapi.BuildFile{Path: name, Mode: fs.ModeDir} }
+	link := func(name string) shoalapi.BuildFile {
+		return shoalapi.BuildFile{Path: name, Mode: fs.ModeSymlink, Link: "../elsewhere"}
+	}
+
+	for name, tc := range map[string]struct {
+		files []shoalapi.BuildFile
+		want  string
+	}{
+		"a folder":          {[]shoalapi.BuildFile{folder("a"), {Path: "a/b"}, link("a/c"), {Path: `d\e`}}, ""},
+		"the top as a link": {[]shoalapi.BuildFile{link("."), {Path: "a"}}, `"." is not a path inside`},
+		"no name":           {[]shoalapi.BuildFile{{}}, `"" is not a path inside`},
+		"above the top":     {[]shoalapi.BuildFile{{Path: "../a"}}, "is not a path inside"},
+		"an absolute path":  {[]shoalapi.BuildFile{{Path: "/a"}}, "is not a path inside"},
+		"below a link":      {[]shoalapi.BuildFile{link("a"), {Path: "a/b"}}, `"a/b" is not in a folder`},
+		"without a parent":  {[]shoalapi.BuildFile{{Path: "a/b"}}, `"a/b" is not in a folder`},
+		"twice":             {[]shoalapi.BuildFile{{Path: "a"}, link("a")}, `"a" is listed twice`},
+		"a device":          {[]shoalapi.BuildFile{{Path: "a", Mode: fs.ModeDevice}}, "is neither a file"},
+	} {
+		var body bytes.Buffer
+		for _, f := range tc.files {
+			if err := json.NewEncoder(&body).Encode(f); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		_, err := newClientContext(bufio.NewReader(&body), len(tc.files), nil).List()
+		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
+			t.Errorf("%s: got %v, want %q", name, err, tc.want)
+		}
+	}
+}
+
 func FuzzClientContext(f *testing.F) {
-	f.Add(`{"Size":2}` + "\n\n<ab>")
+	f.Add(`{"Path":"a","Size":2}` + "\n\n<ab>")
 	f.Fuzz(func(t *testing.T, body string) {
 		c := newClientContext(bufio.NewReader(strings.NewReader(body)), 1, nil)
 		files, err := c.List()
