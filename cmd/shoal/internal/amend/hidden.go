@@ -10,10 +10,11 @@ import (
 
 type hiddenKey struct{}
 
-// WithHidden returns a context in which lists omit the secrets and configs with these IDs. That makes docker/cli's
-// `stack rm` keep them.
+// WithHidden returns a context in which lists also omit the secrets and configs with these IDs. That makes
+// docker/cli's `stack rm` keep them.
 func WithHidden(ctx context.Context, ids []string) context.Context {
-	return context.WithValue(ctx, hiddenKey{}, ids)
+	earlier, _ := ctx.Value(hiddenKey{}).([]string)
+	return context.WithValue(ctx, hiddenKey{}, slices.Concat(earlier, ids))
 }
 
 func isHidden(ctx context.Context, id string) bool {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
@@ -78,6 +79,12 @@ func (d *Deployment) readVariables(ctx context.Context) (err error) {
 		for _, ref := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Secrets {
 			opts.DeployedSecrets = append(opts.DeployedSecrets, ref.SecretName)
 		}
+	}
+
+	opts.HasKeptSecret = func(name string) bool {
+		// After an error, the deploy fails for the missing file.
+		list, _ := d.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(d.opts.Stack)})
+		return slices.ContainsFunc(list.Items, func(s swarm.Secret) bool { return s.Spec.Name == name })
 	}
 
 	if d.state.HasVariables {

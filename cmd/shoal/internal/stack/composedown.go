@@ -49,7 +49,7 @@ and backups stay.`,
 	addStopTimeoutFlag(cmd.Flags())
 	cmd.Flags().BoolP("volumes", "v", false, "Also delete its volumes, with their data")
 	cmd.Flags().BoolP("yes", "y", false, "Do not ask for confirmation")
-	cmd.Flags().StringSlice("allow", nil, `With "secrets", delete secrets and variables whose files are missing`)
+	cmd.Flags().StringSlice("allow", nil, `With "secrets", delete variables whose files are missing`)
 	cmd.Flags().Bool("remove-orphans", false, "Also remove the services that are not in the files (always so)")
 	return cmd
 }
@@ -90,9 +90,11 @@ func (p *project) runDown(cmd *cobra.Command) error {
 		return nil
 	}
 
+	var last lastCopies
 	if !isSet(cmd.Flags(), "volumes") && !mayBePreview(ctx, p.cli, p.name) {
 		allowed, _ := cmd.Flags().GetStringSlice("allow")
-		if err := p.checkKeysSurvive(ctx, slices.Contains(allowed, shoalapi.AllowSecrets)); err != nil {
+		last, err = p.checkKeysSurvive(ctx, slices.Contains(allowed, shoalapi.AllowSecrets))
+		if err != nil {
 			return err
 		}
 	}
@@ -104,7 +106,7 @@ func (p *project) runDown(cmd *cobra.Command) error {
 		}
 	}
 	if exists {
-		if err := p.removeStack(cmd); err != nil {
+		if err := p.removeStack(cmd, last); err != nil {
 			return err
 		}
 	}

@@ -12,43 +12,146 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/amend"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// checkKeysSurvive refuses a removal that keeps the stack's data, but deletes secrets or variables whose files the
-// folder lacks. The data may need them, as a database needs its password. Without a folder it only warns.
-func (p *project) checkKeysSurvive(ctx context.Context, isAllowed bool) error {
-	state, _ := deploy.Inspect(ctx, p.cli, p.name) // the removal reports a swarm that does not answer
-	latest, _ := deployed.Revision(ctx, p.cli.Client(), p.name, deployed.Latest(state).Number)
-	if !slices.ContainsFunc(slices.Collect(maps.Values(latest.Services)), keepsData) {
-		return nil
+// A removal keeps a stack's data, which may need a key, as a database needs its password. A deploy works without the
+// file of a deployed secret, so the swarm may have the only copy. `compose down` and `stack rm` therefore keep the
+// secrets whose files they do not find. Variables exist only in the services' specs, and cannot be kept.
+
+// lastCopies holds the values of a stack with data that a deploy from the project's folder could not supply again.
+type lastCopies struct {
+	secrets []swarm.Secret
+	// variables describes the others, such as "the variables of .env".
+	variables []string
+}
+
+// keysCheckedKey marks the context of `compose down`, which has dealt with the keys before it delegates to `stack rm`.
+type keysCheckedKey struct{}
+
+// keepKeysFirst makes `stack rm` keep the secrets that may have no other copy. Scripts rely on its exit code, so it
+// only warns of lost variables, and asks on a terminal.
+func keepKeysFirst(rm *cobra.Command, cli *dryrun.Cli) {
+	run := rm.RunE
+	rm.RunE = func(cmd *cobra.Command, args []string) error {
+		outer := cmd.Context()
+		if outer.Value(keysCheckedKey{}) != nil {
+			return run(cmd, args)
+		}
+
+		var all lastCopies
+		for _, stack := range args {
+			last, err := askAboutLastCopies(outer, cli, stack)
+			if err != nil {
+				return err
+			}
+			all.secrets = append(all.secrets, last.secrets...)
+		}
+
+		cmd.SetContext(all.keepSecrets(outer, cli))
+		defer cmd.SetContext(outer)
+		return run(cmd, args)
+	}
+}
+
+// askAboutLastCopies returns the last copies for `stack rm`, unless the user declines to lose variables.
+func askAboutLastCopies(ctx context.Context, cli *dryrun.Cli, stack string) (lastCopies, error) {
+	p := &project{cli: cli, name: stack}
+	files := compose.Options{Stdin: cli.In(), Env: compose.Environment()}
+	if name, err := compose.FindProject(&files, ""); err == nil && name == stack {
+		p.files = files
+	}
+	if p.hasFolder() && deploy.CheckOrigin(ctx, cli, stack, files.Files[0]) != nil {
+		p.files = compose.Options{}
+	}
+
+	// With Swarm's meaning, secrets end with their stack. Only a file that is plainly missing is a reason to differ.
+	last, err := p.findLastCopies(ctx, func(spec swarm.ServiceSpec) bool {
+		return keepsData(spec) && (p.hasFolder() || cluster.BehaviorOf(spec.Labels).IsComposeMode)
+	})
+	if err != nil || len(last.variables) == 0 {
+		return last, err
+	}
+
+	fmt.Fprintln(cli.Err(), "WARNING:", last.describeLoss(stack))
+	if ask := askAboutLosses(cli); ask == nil || !p.hasFolder() || cli.InDryRun() {
+		return last, nil
+	}
+	return last, prompt.Confirm(ctx, cli, "Remove it anyway?", "nothing was removed")
+}
+
+// checkKeysSurvive returns the last copies for `compose down`, and refuses to lose variables. Without a folder it
+// only warns.
+func (p *project) checkKeysSurvive(ctx context.Context, isAllowed bool) (lastCopies, error) {
+	last, err := p.findLastCopies(ctx, keepsData)
+	if err != nil || len(last.variables) == 0 {
+		return last, err
+	}
+
+	if isAllowed || !p.hasFolder() {
+		fmt.Fprintln(p.cli.Err(), "WARNING:", last.describeLoss(p.name))
+		return last, nil
+	}
+	return last, fmt.Errorf("%s Nothing was removed.\n"+
+		"Restore the files, if need be from a running container, or add --allow %s",
+		last.describeLoss(p.name), shoalapi.AllowSecrets)
+}
+
+func (l lastCopies) describeLoss(stack string) string {
+	return fmt.Sprintf("removing stack %s deletes values whose files are not here:\n  %s\n"+
+		"Its volumes stay, and their data may need these values.", stack, strings.Join(l.variables, "\n  "))
+}
+
+// keepSecrets names the secrets, and returns a context in which docker/cli's `stack rm` leaves them alone.
+func (l lastCopies) keepSecrets(ctx context.Context, cli *dryrun.Cli) context.Context {
+	var ids []string
+	for _, s := range l.secrets {
+		ids = append(ids, s.ID)
+		fmt.Fprintf(cli.Out(), "Keeping secret %s: its file is not here, and the data may need it.\n"+
+			"  To delete it: shoal secret rm %[1]s\n", s.Spec.Name)
+	}
+	return amend.WithHidden(ctx, ids)
+}
+
+// findLastCopies returns nothing unless needsKeys is true for a service of the latest revision.
+func (p *project) findLastCopies(ctx context.Context, needsKeys func(swarm.ServiceSpec) bool) (lastCopies, error) {
+	revisions, err := deployed.Revisions(ctx, p.cli.Client(), p.name)
+	if len(revisions) == 0 {
+		return lastCopies{}, err
+	}
+
+	var last lastCopies
+	config := &revisions[len(revisions)-1].Spec
+	latest, err := cluster.ParseRevision(config)
+	if err != nil { // a damaged revision must not make the removal impossible
+		number := cluster.RevisionNumber(config)
+		last.variables = []string{fmt.Sprintf("perhaps those of revision %d, which cannot be read", number)}
+	} else if !slices.ContainsFunc(slices.Collect(maps.Values(latest.Services)), needsKeys) {
+		return last, nil
 	}
 
 	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
-	lost, err := p.listSecretsWithoutFile(ctx, stored)
-	if err != nil {
-		return err
-	}
-	for _, file := range p.listMissingEnvFiles(latest.Variables, state.Source, stored) {
-		lost = append(lost, "the variables of "+file)
-	}
-	if len(lost) == 0 {
-		return nil
+	if latest.Variables != nil {
+		state, err := deploy.Inspect(ctx, p.cli, p.name)
+		if err != nil {
+			return last, err
+		}
+		for _, file := range p.listMissingEnvFiles(latest.Variables, state.Source, stored) {
+			last.variables = append(last.variables, "the variables of "+file)
+		}
 	}
 
-	loss := fmt.Sprintf("removing stack %s deletes values whose files are not here:\n  %s\n"+
-		"Its volumes stay, and their data may need these values.", p.name, strings.Join(lost, "\n  "))
-	if isAllowed || !p.hasFolder() {
-		fmt.Fprintln(p.cli.Err(), "WARNING:", loss)
-		return nil
-	}
-	return fmt.Errorf("%s Nothing was removed.\n"+
-		"Restore the files, if need be from a running container, or add --allow %s", loss, shoalapi.AllowSecrets)
+	last.secrets, err = p.listSecretsWithoutFile(ctx, stored)
+	return last, err
 }
 
 // keepsData reports whether a service can write to a named volume or to a host's folder.
@@ -59,37 +162,30 @@ func keepsData(spec swarm.ServiceSpec) bool {
 	})
 }
 
-// listSecretsWithoutFile describes the stack's secrets that a deploy from here could not create again.
-func (p *project) listSecretsWithoutFile(ctx context.Context, stored shoalapi.Variables) (lost []string, _ error) {
-	outline := p.readOutline(ctx)
-	if len(outline.Keys("services")) == 0 { // without its .env, a project may be unreadable
-		outline, _ = p.readDeployedOutline(ctx) // the removal reports that error
+// listSecretsWithoutFile returns the stack's secrets that a deploy from here could not create again.
+func (p *project) listSecretsWithoutFile(ctx context.Context, stored shoalapi.Variables) ([]swarm.Secret, error) {
+	deployedOutline, err := p.readDeployedOutline(ctx)
+	if err != nil {
+		return nil, err
 	}
 
-	files := outline.SecretFiles(p.name)
+	// The folder's files have the last word, but without its .env a project may be unreadable.
+	files := deployedOutline.SecretFiles(p.name)
+	maps.Copy(files, p.readOutline(ctx).SecretFiles(p.name))
+
 	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
-	for _, s := range secrets.Items {
+	return slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool {
 		file, hasFile := files[s.Spec.Name]
-		if hasFile && !slices.Contains(stored.GeneratedSecrets, s.Spec.Name) && p.lacksFile(file) {
-			lost = append(lost, fmt.Sprintf("secret %s (%s)", s.Spec.Name, file))
-		}
-	}
-
-	slices.Sort(lost)
-	return lost, err
+		return !hasFile || slices.Contains(stored.GeneratedSecrets, s.Spec.Name) || !p.lacksFile(file)
+	}), err
 }
 
-// listMissingEnvFiles returns the missing files that have given a revision values which the swarm does not store. use
-// may be nil.
+// listMissingEnvFiles returns the missing files that have given a revision values which the swarm does not store.
 func (p *project) listMissingEnvFiles(
 	use *cluster.VariableUse,
 	source shoalapi.StackSource,
 	stored shoalapi.Variables,
 ) (files []string) {
-	if use == nil {
-		return nil
-	}
-
 	shell := compose.Environment()
 	for _, id := range use.Local {
 		if _, isStored := stored.Find(id); isStored {

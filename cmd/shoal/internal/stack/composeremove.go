@@ -116,7 +116,7 @@ func (p *project) removeServices(ctx context.Context, services []swarm.Service) 
 }
 
 // removeStack is `stack rm` with Compose's meaning: dependents go first, and external secrets and configs stay.
-func (p *project) removeStack(cmd *cobra.Command) error {
+func (p *project) removeStack(cmd *cobra.Command, last lastCopies) error {
 	ctx := cmd.Context()
 	if mayBePreview(ctx, p.cli, p.name) { // the swarm removes it with all that it has
 		return delegate(cmd, "stack rm", "--wait", "--", p.name)
@@ -135,7 +135,8 @@ func (p *project) removeStack(cmd *cobra.Command) error {
 		return err
 	}
 
-	ctx = amend.WithHidden(ctx, external)
+	ctx = amend.WithHidden(last.keepSecrets(ctx, p.cli), external)
+	ctx = context.WithValue(ctx, keysCheckedKey{}, true)
 	if err := checkRemoval(ctx, p.cli, []string{p.name}); err != nil {
 		return err
 	}

@@ -45,6 +45,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				noteKeptVariables(sub, cli)
 				noteKeptRestrictions(sub, cli)
 				checkRightsFirst(sub, cli)
+				keepKeysFirst(sub, cli)
 				removePreviewsFirst(sub, cli)
 				checkProtectionFirst(sub, cli)
 			}

@@ -54,6 +54,8 @@ type Options struct {
 	// Stored holds the swarm's variables for the stack, and DeployedSecrets the full names of its services' secrets.
 	Stored          shoalapi.Variables
 	DeployedSecrets []string
+	// HasKeptSecret, if set, reports whether the stack has a secret that no service uses, as after its removal.
+	HasKeptSecret func(fullName string) bool
 	// OnMissingVariables, if set, is told the variables that have neither a value nor a default.
 	OnMissingVariables func(names []string)
 

@@ -74,13 +74,18 @@ func (s *Stack) takeFromSwarm(name string) (bool, error) {
 		return true, s.addGeneratedSecret(name, secret)
 	case !isMissing:
 		return false, nil
-	case a.bundle == nil && slices.Contains(a.DeployedSecrets, fullName):
+	case a.bundle == nil && a.swarmHasSecret(fullName):
 		warn("%s is missing, so secret %s keeps its deployed value")
 		return true, nil
 	case mayGenerate:
 		return true, s.addGeneratedSecret(name, secret)
 	}
 	return false, nil
+}
+
+// swarmHasSecret reports whether a deploy has given the stack's secret a value that still exists.
+func (a *adapter) swarmHasSecret(fullName string) bool {
+	return slices.Contains(a.DeployedSecrets, fullName) || (a.HasKeptSecret != nil && a.HasKeptSecret(fullName))
 }
 
 // isMissing reports whether the file of a secret does not exist.
