@@ -22,14 +22,8 @@ const exitUnobserved = 255
 // RestartTask stops a task's running container, so that the managers replace the task whatever its restart policy. It
 // returns false, and does nothing, unless the container belongs to a replica that the agent is running.
 func (a *Agent) RestartTask(ctx context.Context, c *container.InspectResponse, o engine.StopOptions) (bool, error) {
-	a.mu.Lock()
-	r := a.runners[c.Config.Labels[labelTaskID]]
-	a.mu.Unlock()
-
-	if r == nil || !c.State.Running || cluster.Terminal(r.state()) {
-		return false, nil
-	}
-	if status := r.containerStatus(); status == nil || status.ContainerID != c.ID || r.currentTask().IsSide() {
+	r := a.findReplicaRunner(c)
+	if r == nil {
 		return false, nil
 	}
 
@@ -48,6 +42,28 @@ func (a *Agent) RestartTask(ctx context.Context, c *container.InspectResponse, o
 		r.reportStopPhase("") // the container may run on, and must get connections again
 	}
 	return true, err
+}
+
+// FindReplica returns the task of a container, or nil unless that is a replica that the agent is running.
+func (a *Agent) FindReplica(c *container.InspectResponse) *cluster.Task {
+	if r := a.findReplicaRunner(c); r != nil {
+		return r.currentTask()
+	}
+	return nil
+}
+
+func (a *Agent) findReplicaRunner(c *container.InspectResponse) *runner {
+	a.mu.Lock()
+	r := a.runners[c.Config.Labels[labelTaskID]]
+	a.mu.Unlock()
+
+	if r == nil || !c.State.Running || cluster.Terminal(r.state()) {
+		return nil
+	}
+	if status := r.containerStatus(); status == nil || status.ContainerID != c.ID || r.currentTask().IsSide() {
+		return nil
+	}
+	return r
 }
 
 // wasEndedByMachine reports whether the container has exited with the code because its machine went down.

@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -9,12 +11,15 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
+	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 )
 
 // taskGuard is the engine as the API's clients see it. They cannot start a task's container where it could write to a
-// volume together with its predecessor or successor, and do not clean up what a sleeping replica keeps.
+// volume together with its predecessor or successor, cannot mistake a stop for a lasting one, and do not clean up what
+// a sleeping replica keeps.
 type taskGuard struct {
 	Engine
 	// member returns nil unless the swarm looks after the node's tasks, which it does not on a locked or damaged one.
@@ -94,6 +99,47 @@ func (g taskGuard) Start(ctx context.Context, name string) error {
 	}
 
 	return g.Engine.Start(ctx, name)
+}
+
+func (g taskGuard) Stop(ctx context.Context, name string, o engine.StopOptions) error {
+	if err := g.checkStop(ctx, name); err != nil {
+		return err
+	}
+	return g.Engine.Stop(ctx, name, o)
+}
+
+// checkStop refuses a stop that would hold under Compose, but not here. Its user may be about to copy the files of a
+// database, which the replica's next task opens within seconds. With Swarm's meaning, users want that next task.
+func (g taskGuard) checkStop(ctx context.Context, name string) error {
+	m := g.member()
+	if m == nil {
+		return nil
+	}
+	agent := m.agent.Load()
+	c, err := g.Inspect(ctx, name)
+	if agent == nil || err != nil || !slices.ContainsFunc(c.Mounts, outlastsTask) {
+		return nil // the stop itself reports what is wrong
+	}
+
+	t := agent.FindReplica(c)
+	if t == nil || !cluster.BehaviorOf(t.Labels).IsComposeMode || !mayReturnAfterStop(t) {
+		return nil
+	}
+
+	stack, verb := t.Labels[cluster.LabelStack], "stop"
+	if t.Slot == 0 { // no command stops a global service
+		verb = "down"
+	}
+	return errdefs.ErrConflict.WithMessage(fmt.Sprintf("container %s was not stopped, because service %s "+
+		"could start another on the same volumes within seconds: run 'shoal compose -p %s %s %s'",
+		name, t.ServiceName, stack, verb, strings.TrimPrefix(t.ServiceName, stack+"_")))
+}
+
+// mayReturnAfterStop reports whether a task may get a successor once it is stopped. A job's run does not count, because
+// a stop is the way to end it.
+func mayReturnAfterStop(t *cluster.Task) bool {
+	policy := cmp.Or(t.Spec.RestartPolicy, &swarm.RestartPolicy{})
+	return t.WantsToRun() && t.JobIteration == nil && policy.Condition != swarm.RestartPolicyConditionNone
 }
 
 func (g taskGuard) Restart(ctx context.Context, name string, o engine.StopOptions) error {
