@@ -163,7 +163,8 @@ func printWaysBack(w io.Writer, name string, stack shoalapi.Stack) {
 			backups = fmt.Sprintf("To restore an earlier backup:\n  shoal stack restore --at TIME %s\n", name)
 		}
 
-		named = fmt.Sprintf("To restore an indented entry, with its code:\n  %s --to NAME %s\n", rollback, name)
+		named = fmt.Sprintf("To restore an indented entry, with its code if Shoal still has that:\n"+
+			"  %s --to NAME %s\n", rollback, name)
 		if len(stack.Timeline) == 0 { // managers up to version 0.6 accept only revision numbers
 			named = fmt.Sprintf("To restore a checkpoint, with its code:\n  %s --to REVISION %s\n", rollback, name)
 		}

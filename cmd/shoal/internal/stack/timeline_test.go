@@ -63,7 +63,7 @@ func TestHistoryIsOneList(t *testing.T) {
 
 To go back one step, to checkpoint-bbbbb:
   shoal stack rollback --with-data s
-To restore an indented entry, with its code:
+To restore an indented entry, with its code if Shoal still has that:
   shoal stack rollback --with-data --to NAME s
 To restore an earlier backup:
   shoal stack restore --at TIME s
