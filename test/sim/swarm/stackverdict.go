@@ -234,7 +234,7 @@ func (u *stackUser) judge() {
 	u.notePassword(v)
 
 	u.checkHandChanges(v)
-	isHarmed := v.hasFault || v.hasBadCode || u.isBlocked() || u.isOutagePlanned()
+	isHarmed := v.hasFault || v.hasBadCode || u.isBlocked() || u.isOutagePlanned() || v.ran("pause")
 	u.memory.hasBeenHarmed = u.memory.hasBeenHarmed || isHarmed
 
 	u.checkRelease(v)

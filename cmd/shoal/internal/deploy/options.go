@@ -105,6 +105,8 @@ type Options struct {
 	ShowsProgress, IsQuiet bool
 	// Confirms shows the whole plan, and asks.
 	Confirms bool
+	// AcceptsPauses makes a paused task only a warning of the wait.
+	AcceptsPauses bool
 	// Timeout limits the wait. With OutlastsUpdates it begins anew as long as a service is being updated.
 	Timeout         time.Duration
 	OutlastsUpdates bool
@@ -146,6 +148,7 @@ func Defaults(way Way) Options {
 
 	if way == FromGit { // nobody is there to give a slow update more time
 		o.Prune, o.OutlastsUpdates = true, true
+		o.AcceptsPauses = true // the commit would still count as failed after the pause
 	}
 	return o
 }

@@ -64,7 +64,7 @@ func (d *Deployment) Wait(ctx context.Context) error {
 
 	d.forgetPending()
 	r.warnOfFindings(d.progress, d.Warnings(), d.state.Services)
-	if err := cmp.Or(r.checkMigrated(), r.checkStillUp()); err != nil {
+	if err := cmp.Or(r.checkMigrated(), r.checkStillUp(), r.checkUnpaused(d.opts)); err != nil {
 		return err
 	}
 	if r.board == nil {
@@ -218,6 +218,26 @@ func (r *rollout) checkStillUp() error {
 	}
 	return fmt.Errorf("revision %d was rolled out and stays, but %s down now\nSee: shoal status %s",
 		r.outcome.Number, subjectWithVerb(down, "is", "are"), r.stack)
+}
+
+// checkUnpaused returns an error if a user has paused a task, which then answers no request. A deploy of named
+// services is not concerned with the others.
+func (r *rollout) checkUnpaused(opts Options) error {
+	isPause := func(f cluster.Finding) bool { return f.Kind == cluster.FindingPaused && !f.IsOutdated }
+
+	var paused []string
+	for _, s := range r.services {
+		isMeant := len(opts.Services) == 0 || slices.Contains(opts.Services, strings.TrimPrefix(s.Name, r.stack+"_"))
+		if isMeant && slices.ContainsFunc(s.Findings, isPause) {
+			paused = append(paused, s.Name)
+		}
+	}
+
+	if r.outcome.State != cluster.RevisionLive || len(paused) == 0 || opts.AcceptsPauses {
+		return nil
+	}
+	return fmt.Errorf("revision %d was rolled out and stays, but %s a paused task\nSee: shoal status %s",
+		r.outcome.Number, subjectWithVerb(paused, "has", "have"), r.stack)
 }
 
 // check reports whether the wait is over, and returns an error if the revision will not go live.

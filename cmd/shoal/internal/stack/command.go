@@ -145,7 +145,7 @@ func runDeploy(
 	}
 
 	waitsAsDocker := !waits && !opts.ShowsProgress && !isSet(flags, "detach")
-	opts.OutlastsUpdates = waitsAsDocker
+	opts.OutlastsUpdates, opts.AcceptsPauses = waitsAsDocker, waitsAsDocker
 	d := deploy.New(dockerCLI, opts)
 	if report != nil {
 		defer func() { *report = d.Report(ctx) }()

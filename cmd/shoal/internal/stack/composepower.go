@@ -154,9 +154,10 @@ func (p *project) start(ctx context.Context, services []swarm.Service) error {
 		return err
 	}
 
-	return p.bringUp(ctx, services, func(s swarm.Service) error {
+	var pauses []error
+	err = p.bringUp(ctx, services, func(s swarm.Service) error {
 		for _, f := range survey.ListPauses(s.Spec.Name) {
-			fmt.Fprintln(p.cli.Err(), "WARNING:", f)
+			pauses = append(pauses, errors.New(f.String()))
 		}
 
 		// A manager before 0.5 would run the service's hooks again.
@@ -166,6 +167,7 @@ func (p *project) start(ctx context.Context, services []swarm.Service) error {
 		}
 		return p.edit(ctx, s, "Starting", requestRestart)
 	})
+	return errors.Join(append(pauses, err)...)
 }
 
 // bringUp starts the stopped services and calls renew for the others, each once its dependencies among them meet their

@@ -237,6 +237,7 @@ func (e *envCommand) edit(ctx context.Context, edit shoalapi.VariableEdit) (err 
 	opts := deploy.Defaults(deploy.FromFolder)
 	opts.Stack, opts.Finish, opts.Ask = e.store.Stack, daemon.Finish, askAboutLosses(e.cli)
 	opts.Compose, opts.ImportPath = e.project, e.importPath
+	opts.AcceptsPauses = true // an error would advise correcting the variable
 	if flags.Changed("timeout") {
 		opts.Timeout, opts.IsTimeoutGiven = timeoutOf(flags), true
 	}
