@@ -271,10 +271,12 @@ func (u *stackUser) checkHistory() {
 	}
 
 	u.checkCheckpoints()
+	failedMigration := u.findProcess(func(p *appProcess) bool { return p.isMigration && p.trait.breaksMigration() })
 	for a := range store.List[*cluster.Alert](u.world.snapshot()) {
 		isOnService := strings.Contains(a.What, stackName+"_web") || strings.Contains(a.What, stackName+"_db")
 		isKillDue := a.Rule == "sleep-killed" && u.app.has(startScript)
-		if isOnService && !a.FiredAt.IsZero() && !u.memory.hasBeenHarmed && !isKillDue {
+		isFailureDue := a.Rule == "update-failed" && failedMigration != nil
+		if isOnService && !a.FiredAt.IsZero() && !u.memory.hasBeenHarmed && !isKillDue && !isFailureDue {
 			u.reportf(ruleAlerts, "an alert has fired, although nothing has gone wrong: %s: %s", a.What, a.Why)
 		}
 	}
