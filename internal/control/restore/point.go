@@ -194,6 +194,37 @@ func (h *History) noteOtherCode(p *Point) {
 	}
 }
 
+// noteMissingMigrations warns if a point's data is older than its code, as that of a checkpoint from after a volume's
+// restore is. A rollback runs no migration.
+func (h *History) noteMissingMigrations(p *Point) {
+	if !rollout.Specs(p.Revision.Services).HasMigrations() {
+		return
+	}
+
+	var names []string
+	for _, v := range p.volumes {
+		if h.findDataMark(v).Lacks(p.DataMark) {
+			names = addSorted(names, v.name)
+		}
+	}
+	if len(names) > 0 {
+		p.notes = append(p.notes, "The restored data of "+text.List(names)+" lacks migrations, "+
+			"so the code may fail on it. The next deploy runs the migrations.")
+	}
+}
+
+// findDataMark returns the last migration that a checkpoint or set-aside data has seen, or zero if that is unknown.
+func (h *History) findDataMark(v pointVolume) cluster.DataMark {
+	if record, exists := store.Get[*cluster.Volume](h.snap, v.id); exists {
+		for _, c := range record.Checkpoints {
+			if c.ID == v.checkpoint {
+				return c.DataMark
+			}
+		}
+	}
+	return v.aside.SetAside.DataMark
+}
+
 // describeChanges returns the Compose keys of a service's changes, such as "environment, image".
 func describeChanges(changes []byhand.Change) string {
 	var keys []string

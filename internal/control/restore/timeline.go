@@ -268,6 +268,7 @@ func (h *History) FindPoint(r shoalapi.StackRestore) (*Point, error) {
 
 	h.noteKeptCode(p)
 	h.noteOtherCode(p)
+	h.noteMissingMigrations(p)
 	notes := h.describeUndoneRevisions(p)
 	if isStep := r.Name == "" && r.To == 0 && r.Before == 0 && !r.Undo; isStep && h.hasGoneBack() {
 		notes = append(notes, "The stack has gone back before. This goes one step further.")

@@ -282,6 +282,11 @@ func (o *stackOracle) readOutput(text string) {
 		})
 	}
 
+	// The plan of a restore says this before its question.
+	if strings.Contains(joinLines(text), "The next deploy runs the migrations.") {
+		o.editData(func(d *appData) { d.mayBeOlder = true })
+	}
+
 	if said := saysLive.FindString(text); said != "" {
 		o.checkSchema(said)
 	}
