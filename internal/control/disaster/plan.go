@@ -42,9 +42,7 @@ func Plan(snap *store.Snapshot, plan *cluster.RestorePlan, backups map[string][]
 	}
 
 	volumes := listVolumes(snap)
-	for _, v := range volumes {
-		plan.Volumes = append(plan.Volumes, ChooseBackup(snap, v, backups, plan.At))
-	}
+	chooseBackups(snap, plan, volumes, backups)
 
 	if plan.Images.ID != "" {
 		for _, img := range NeededImages(snap) {

@@ -38,6 +38,14 @@ func (h *History) FindBackupPoint(
 		return nil, err
 	}
 
+	setNotes, err := s.chooseSets(found)
+	if err == nil && len(setNotes) > 0 { // earlier backups may belong to an earlier revision
+		found, err = s.findRevision(ctx, now)
+	}
+	if err != nil {
+		return nil, err
+	}
+
 	revision, err := cluster.ParseRevision(&found.config.Spec)
 	if err != nil {
 		return nil, invalidArgument("%s", err)
@@ -61,7 +69,7 @@ func (h *History) FindBackupPoint(
 	p.notes = h.describeUndoneRevisions(p)
 	h.noteOtherCode(p)
 	s.addChangesByHand(p, found.config.ID)
-	p.notes = append(p.notes, s.describeRecreatedVolumes(p)...)
+	p.notes = slices.Concat(p.notes, setNotes, s.describeRecreatedVolumes(p))
 
 	if err := s.addVolumes(p); err != nil {
 		return nil, err
@@ -203,7 +211,7 @@ func (s *BackupSearch) chooseNode(p *Point, v *cluster.Volume) string {
 
 	var preferred []string
 	for other := range store.List[*cluster.Volume](s.Live) {
-		if sharesUser(other, v) {
+		if disaster.SharesUser(other, v) {
 			preferred = append(preferred, other.Home)
 		}
 	}

@@ -60,6 +60,8 @@ type BackupSearch struct {
 	interpreter Interpreter
 	// end is the time before which backups count, or zero.
 	end time.Time
+	// setEnds replaces end for the volumes with these IDs; see [disaster.ChooseSets].
+	setEnds map[string]time.Time
 
 	backups map[string][]cluster.Backup // by repository
 	saved   []SavedState                // the oldest first
@@ -151,6 +153,25 @@ func (s *BackupSearch) findRevision(ctx context.Context, now time.Time) (*savedR
 		"Check the name, and choose a time at which the stack was running with --at.\n"+
 		"'shoal backup ls REPOSITORY' lists the backups of volumes.\n"+
 		"For the backups of a lost swarm, see 'shoal docs disaster'", s.Stack, latest.At.UTC().Format(time.RFC3339))
+}
+
+// chooseSets limits the search to backups that show the volumes of each task at one moment, and returns the plan's
+// notes on that. A volume that the revision no longer mounts does not hold the others back.
+func (s *BackupSearch) chooseSets(newest *savedRevision) (notes []string, _ error) {
+	revision, err := cluster.ParseRevision(&newest.config.Spec)
+	if err != nil {
+		return nil, invalidArgument("%s", err)
+	}
+
+	var mounted []*cluster.Volume
+	for _, v := range s.listVolumes() {
+		if len(listMounters(revision, v.record)) > 0 {
+			mounted = append(mounted, v.record)
+		}
+	}
+
+	s.setEnds, notes = disaster.ChooseSets(newest.snap, mounted, s.backups, s.end)
+	return notes, nil
 }
 
 // guessNewestBackup returns the last backup whose service is named like one of the stack, or a zero one.
@@ -263,7 +284,9 @@ func (s *BackupSearch) listVolumes() (volumes []savedVolume) {
 			if !slices.Contains(v.Owners, cluster.StackOwner(s.Stack)) {
 				continue
 			}
-			if chosen := disaster.ChooseBackup(state.Snap, v, s.backups, s.end); chosen.Backup.ID != "" {
+
+			end := cmp.Or(s.setEnds[v.ID], s.end)
+			if chosen := disaster.ChooseBackup(state.Snap, v, s.backups, end); chosen.Backup.ID != "" {
 				all = append(all, savedVolume{v, chosen})
 			}
 		}
@@ -281,20 +304,7 @@ func (s *BackupSearch) listVolumes() (volumes []savedVolume) {
 
 // servesSameSlot reports whether two records stand for the same volume of a replica.
 func servesSameSlot(a, b *cluster.Volume) bool {
-	return a.ID == b.ID || a.Name == b.Name && (a.Home == b.Home || sharesUser(a, b))
-}
-
-// sharesUser reports whether one replica has run with both volumes.
-func sharesUser(a, b *cluster.Volume) bool {
-	for _, user := range a.Users {
-		isSame := func(other cluster.VolumeUser) bool {
-			return other.Service == user.Service && other.Slot == user.Slot
-		}
-		if slices.ContainsFunc(b.Users, isSame) {
-			return true
-		}
-	}
-	return false
+	return a.ID == b.ID || a.Name == b.Name && (a.Home == b.Home || disaster.SharesUser(a, b))
 }
 
 // chooseRevision returns the last revision from before the newest backup whose migrations that backup has. If there is

@@ -315,6 +315,26 @@ func TestRemovedStackGetsItsGitDeploymentBack(t *testing.T) {
 	}
 }
 
+func TestAStackComesBackFromBackupsOfOneMoment(t *testing.T) {
+	withRepository(t, func(r *backupRig) {
+		r.release(1, 0, writingTo("s_wal", "24h"))
+		for _, name := range []string{"s_data", "s_wal"} {
+			plantest.Change(r.Swarm, r.volumeNamed(name).ID, func(v *cluster.Volume) {
+				v.Settings.Backup = cluster.BackupSettings{Place: "far", Schedule: "@daily"}
+			})
+			r.saveVolume(name)
+		}
+		r.backups[0].At = r.backups[1].At
+
+		r.release(2, 0, writingTo("s_wal", "24h"))
+		r.saveVolume("s_data") // the upload of s_wal never ends
+
+		r.wantMention(r.restoreUntil(time.Time{}).Notes, "may not start from the newer backups of s_data")
+		r.wantRelease(1, r.backups[0])
+		r.wantRelease(1, r.backups[1])
+	})
+}
+
 func TestRestoredDumpWaitsToBeLoaded(t *testing.T) {
 	withRepository(t, func(r *backupRig) {
 		r.release(1, 0, writingTo("s_dump", ""))

@@ -42,7 +42,19 @@ func (r *Repository) Prune(ctx context.Context, volumeID string, keep cluster.Re
 	}
 
 	now := time.Now()
-	if err := r.forgetBackups(graceful, c, findExpired(c.backups, keep, now)); err != nil {
+	expired := findExpired(c.backups, keep, now)
+	if len(expired) > 0 {
+		all, err := r.List(graceful, cluster.BackupQuery{})
+		if err != nil {
+			return err
+		}
+
+		for id := range findLastSets(all) {
+			delete(expired, id)
+		}
+	}
+
+	if err := r.forgetBackups(graceful, c, expired); err != nil {
 		return err
 	}
 

@@ -37,6 +37,8 @@ type prunePlanner struct {
 
 	plan    PrunePlan
 	deleted map[string]bool
+	// inLastSet is the result of [findLastSets].
+	inLastSet map[string]bool
 }
 
 // planPrune plans for the snapshots of both repositories, which are sorted with the oldest first.
@@ -59,6 +61,14 @@ func (p *prunePlanner) planVolumes(all []snapshot) {
 	isWholeBackup := func(s snapshot) bool {
 		return slices.Contains(s.Tags, tagBackup) && !s.asBackup(receipts[shortID(s.ID)] != nil).Incomplete
 	}
+
+	var whole []cluster.Backup
+	for _, s := range all {
+		if isWholeBackup(s) {
+			whole = append(whole, s.asBackup(true))
+		}
+	}
+	p.inLastSet = findLastSets(whole)
 
 	var backups []string
 	for _, series := range groupSeries(all, isWholeBackup) {
@@ -156,7 +166,7 @@ func (p *prunePlanner) planSeries(name string, series []snapshot) []string {
 
 		// The backup that this one names as its predecessor may be missing, as in a new repository.
 		listed := Lifetime{Keep: own.Keep, Previous: previous}
-		p.deleted[s.ID] = !own.covers(s.Time, end) && !listed.covers(s.Time, end)
+		p.deleted[s.ID] = !own.covers(s.Time, end) && !listed.covers(s.Time, end) && !p.inLastSet[s.ID]
 		entry.Retention, previous = formatRetention(own.Keep), s.Time
 	}
 

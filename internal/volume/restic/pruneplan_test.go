@@ -99,3 +99,16 @@ func TestForgedSnapshotsDisplaceNoBackup(t *testing.T) {
 		}
 	})
 }
+
+func TestPrunePlanKeepsTheLastSetOfOneMoment(t *testing.T) {
+	h := nightlyHistory(cluster.Retention{Days: 1})
+	for _, days := range []float64{20, 10} {
+		tags := []string{tagBackup, "id=w", "volume=wal"}
+		h.volumes = append(h.volumes, snapshot{ID: fmt.Sprint(days), Time: ago(days), Hostname: "w", Tags: tags})
+	}
+
+	deleted := h.plan(nil, ago(0)).volumeIDs
+	if slices.Contains(deleted, ago(10).Format("20060102")) || !slices.Contains(deleted, ago(20).Format("20060102")) {
+		t.Errorf("deletes %v, want only the last backup that matches one of wal to stay", deleted)
+	}
+}

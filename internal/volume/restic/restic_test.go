@@ -359,3 +359,19 @@ func FuzzParseBackend(f *testing.F) {
 		}
 	})
 }
+
+func TestPruneKeepsTheLastSetOfOneMoment(t *testing.T) {
+	r, dir := openFolder(t), sampleTree(t)
+	save(t, r, dir, "data", 20, true)
+	want := []string{save(t, r, dir, "wal", 20, true), save(t, r, dir, "data", 10, true)}
+	want = append(want, save(t, r, dir, "wal", 10, true), save(t, r, dir, "data", 0, true))
+
+	must(t, r.Prune(t.Context(), "data", cluster.Retention{Days: 1}))
+	left, err := r.List(t.Context(), cluster.BackupQuery{})
+	must(t, err)
+
+	isUnwanted := func(b cluster.Backup) bool { return b.Incomplete || !slices.Contains(want, b.ID[:8]) }
+	if len(left) != len(want) || slices.ContainsFunc(left, isUnwanted) {
+		t.Errorf("left %+v, want %v", left, want)
+	}
+}

@@ -2,6 +2,7 @@ package restic
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -35,6 +36,39 @@ func findExpired(backups []cluster.Backup, keep cluster.Retention, now time.Time
 	}
 
 	return expired
+}
+
+// findLastSets returns the IDs of the backups that last show several volumes at one moment, which no retention deletes.
+// While one volume's uploads fail, the others would otherwise lose the only backups that a database can start from.
+// backups has those of all volumes. Only volumes that were copied in one freeze share a time.
+func findLastSets(backups []cluster.Backup) map[string]bool {
+	sets := map[int64][]cluster.Backup{}
+	for _, b := range backups {
+		if !b.Incomplete {
+			sets[b.At.UnixNano()] = append(sets[b.At.UnixNano()], b)
+		}
+	}
+
+	ids := map[string]bool{}
+	later := map[string][]map[string]bool{} // the volumes of each kept set, by the ID of any of them
+	for _, at := range slices.Backward(slices.Sorted(maps.Keys(sets))) {
+		set, volumes := sets[at], map[string]bool{}
+		for _, b := range set {
+			volumes[b.VolumeID] = true
+		}
+
+		hasAll := func(other map[string]bool) bool {
+			return !slices.ContainsFunc(set, func(b cluster.Backup) bool { return !other[b.VolumeID] })
+		}
+		if len(volumes) < 2 || slices.ContainsFunc(later[set[0].VolumeID], hasAll) {
+			continue
+		}
+
+		for _, b := range set {
+			ids[b.ID], later[b.VolumeID] = true, append(later[b.VolumeID], volumes)
+		}
+	}
+	return ids
 }
 
 // withTrustedDates returns a series without the backups that a wrong clock may have dated. If it is the present clock

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -213,20 +212,24 @@ func findBackup(
 	}
 
 	query := url.Values{"volume": {v.Name}}
-	switch {
+	switch group := listSavedTogether(v.ID, known); {
 	case o.id != "":
 		query = url.Values{"id": {strings.ToLower(o.id)}}
+	case len(group) > 1:
+		end, err = chooseSetEnd(ctx, dockerCLI, place, group, end)
+		if err != nil {
+			return none, err
+		}
 	case o.at == "" && v.Backup.Place == place:
 		query.Set("id", v.Backup.ID)
 	}
 
-	var all []cluster.Backup
-	path := shoalapi.PathPlaceBackups.For(place) + "?" + query.Encode()
-	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &all); err != nil {
+	all, err := fetchBackups(ctx, dockerCLI, place, query)
+	if err != nil {
 		return none, err
 	}
 
-	if o.id == "" && o.at == "" {
+	if o.id == "" && end.IsZero() {
 		all = withoutMisdated(all, v, time.Now())
 	}
 
