@@ -99,6 +99,7 @@ func (f *filler) noteImports(next map[string]string, note *datafile.SeedNote) {
 	f.isData = note.IsData
 	f.unvouched = newNameSet(note.Ignored)
 	f.unvouched[Subpath] = f.unvouched[Subpath] || note.IsData
+	f.spareIgnoredFiles(next, note)
 
 	untracked := newNameSet(note.Untracked)
 	for name := range next {

@@ -81,7 +81,8 @@ func TestApply(t *testing.T) {
 	}
 }
 
-// parseSeed splits "FILES | WORDS" into the files and their note. A word is "data", ?UNTRACKED or !IGNORED.
+// parseSeed splits "FILES | WORDS" into the files and their note. A word is "data", ?UNTRACKED, !IGNORED or
+// =RULE,RULE.
 func parseSeed(text string) (files string, note *datafile.SeedNote) {
 	files, words, hasNote := strings.Cut(text, "|")
 	if !hasNote {
@@ -95,6 +96,8 @@ func parseSeed(text string) (files string, note *datafile.SeedNote) {
 			note.Untracked = append(note.Untracked, word[1:])
 		case '!':
 			note.Ignored = append(note.Ignored, word[1:])
+		case '=':
+			note.IgnoreFiles = map[string]string{".": strings.ReplaceAll(word[1:], ",", "\n")}
 		default:
 			note.IsData = true
 		}
@@ -168,6 +171,10 @@ func TestHistories(t *testing.T) {
 		"what Git ignores is not deleted, but code is, even if it was never committed": {
 			{"", "a=1 m/p=1 new=1 z=1 | ?new", "a=1 m/p=1 new=1 z=1", "{[] [] []}"},
 			{"", "z=1 | !m", "m/p=1 z=1", "{[] [] [m/p]}"},
+		},
+		"nor from a clone that never had it, unless it is code in a folder that Git still tracks": {
+			{"", "a=1 k.py=1 m/p=1 v/a.py=1 v/b.py=1 |", "a=1 k.py=1 m/p=1 v/a.py=1 v/b.py=1", "{[] [] []}"},
+			{"", "m/.keep=1 v/a.py=1 | =m/,v,k.py", "k.py=1 m/.keep=1 m/p=1 v/a.py=1", "{[] [] [m/p k.py]}"},
 		},
 		"an import leaves what containers have written, until the folder has had that": {
 			{"", "a=1 z.py=1 | data", "a=1 z.py=1", "{[] [] []}"},

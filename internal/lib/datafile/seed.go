@@ -19,6 +19,10 @@ type SeedNote struct {
 	Untracked []string `json:",omitempty"`
 	// Ignored names what is in the user's folder, and is left out because Git ignores it.
 	Ignored []string `json:",omitempty"`
+	// IgnoreFiles has the text of each .gitignore that bears on the seed, by its folder. They tell of the ignored files
+	// that a fresh clone lacks. Those folders are relative to the repository's top, as is Path, the seed's own.
+	IgnoreFiles map[string]string `json:",omitempty"`
+	Path        string            `json:",omitempty"`
 }
 
 // IsSQLite reports whether a path with slashes is named like an SQLite database.

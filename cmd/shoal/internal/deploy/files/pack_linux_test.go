@@ -72,8 +72,9 @@ func listPacked(t *testing.T, c Choice) (lines []string) {
 
 func TestASeedSaysWhatGitDoesNotVouchFor(t *testing.T) {
 	for disk, want := range map[string]string{
-		"+f x/p":                              `{"IsData":true}`,
-		"+x/f x/new/p x/a.log x/gone/cache/f": `{"Untracked":["gone/","new/"],"Ignored":["a.log","gone/cache/f"]}`,
+		"+f x/p": `{"IsData":true}`,
+		"+x/f x/new/p x/a.log x/gone/cache/f": `{"Untracked":["gone/","new/"],"Ignored":["a.log","gone/cache/f"],` +
+			`"IgnoreFiles":{".":"*.log\n*.db\ncache\n"},"Path":"x"}`,
 	} {
 		s := stackOf(writeProject(t, strings.Fields(disk)...), "x")
 		s.Volumes, s.AllowsUntracked = []string{"shop_files-x"}, true
@@ -82,6 +83,20 @@ func TestASeedSaysWhatGitDoesNotVouchFor(t *testing.T) {
 		if got := packed[len(packed)-1]; got != "-rw------- 0:0 .shoal-seed.json "+want {
 			t.Errorf("%s: got %s, want the note %s", disk, got, want)
 		}
+	}
+}
+
+func TestASeedFromACheckoutHasTheIgnoreRules(t *testing.T) {
+	dir := writeProject(t, "x/f", "x/sub/.gitignore", "other/.gitignore", ".git/")
+	writeFile(t, filepath.Join(dir, ".gitignore"), "/x/media")
+	check(t, os.Symlink("f", filepath.Join(dir, "x/.gitignore")))
+
+	s := stackOf(dir, "x")
+	s.Volumes, s.IsCheckout = []string{"shop_files-x"}, true
+
+	const want = `{"IgnoreFiles":{".":"/x/media","x/sub":"x/sub/.gitignore"},"Path":"x"}`
+	if packed := listPacked(t, planOne(t, s)); !strings.HasSuffix(packed[len(packed)-1], want) {
+		t.Errorf("got %s, want the note %s", packed[len(packed)-1], want)
 	}
 }
 
