@@ -174,23 +174,11 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s, old *cluster.Servi
 	return warnings
 }
 
-// FindVolumeElsewhere returns the hostnames of the nodes that have the named volume's data, or nil if the given node is
-// among them. It does not wait for a leader, and only a manager knows any.
-func (c *Control) FindVolumeElsewhere(name, nodeID string) (hostnames []string) {
+// FindVolumeElsewhere returns [homes.FindElsewhere]. It does not wait for a leader, and only a manager knows any.
+func (c *Control) FindVolumeElsewhere(_ context.Context, name, nodeID string) ([]string, error) {
 	snap := c.Replica()
 	if snap == nil {
-		return nil
+		return nil, nil
 	}
-
-	for v := range snap.VolumesByName(name) {
-		if v.Home == nodeID {
-			return nil
-		}
-		if homes.HoldsData(v) {
-			hostnames = append(hostnames, homes.Hostname(snap, v.Home))
-		}
-	}
-
-	slices.Sort(hostnames)
-	return hostnames
+	return homes.FindElsewhere(snap, name, nodeID), nil
 }

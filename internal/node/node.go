@@ -430,7 +430,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Edge:        edgeBackend{n.control, n},
 		Backups:     backups,
 		Disasters:   n,
-		Homes:       n.control,
+		Homes:       homesBackend{n.control, n},
 		Upgrades:    n.control,
 		DNS:         n.control,
 		Follows:     followBackend{stacks.New(n.control), n},

@@ -21,8 +21,8 @@ type dataOnNode2 struct{ volumeBackend }
 // volumeBackend can be embedded without hiding the method that has the name of its interface.
 type volumeBackend = httpapi.SwarmVolumes
 
-func (dataOnNode2) FindVolumeElsewhere(name, _ string) []string {
-	return map[string][]string{"data": {"node2"}, "stray": {"node2"}}[name]
+func (dataOnNode2) FindVolumeElsewhere(_ context.Context, name, _ string) ([]string, error) {
+	return map[string][]string{"data": {"node2"}, "stray": {"node2"}}[name], nil
 }
 
 func TestAContainerGetsNoEmptyNamesakeOfTheSwarmsVolume(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -12,24 +13,44 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
+// volumeHomesTimeout bounds how long a worker's new container waits for a manager.
+const volumeHomesTimeout = 2 * time.Second
+
 // checkVolumeHomes refuses to create an empty volume for a container if the swarm has that volume's data on another
 // node. A backup with `run -v` would succeed and save nothing. If this node has a namesake already, it only warns.
+// So does a worker that cannot ask a manager, since it must be able to run containers alone.
 func (a *api) checkVolumeHomes(ctx context.Context, config *container.HostConfig) (warnings []string, _ error) {
 	names := listNamedVolumes(config)
 	if len(names) == 0 || a.Homes == nil || a.Swarm == nil || a.Volumes == nil {
 		return nil, nil
 	}
 
-	nodeID := a.Swarm.Info(ctx).NodeID
+	asking, cancel := context.WithTimeout(ctx, volumeHomesTimeout)
+	defer cancel()
+
+	isNew := func(name string) bool {
+		_, err := a.Volumes.InspectVolume(ctx, name)
+		return errdefs.IsNotFound(err)
+	}
+
+	info := a.Swarm.Info(ctx)
 	for _, name := range names {
-		nodes := a.Homes.FindVolumeElsewhere(name, nodeID)
+		nodes, err := a.Homes.FindVolumeElsewhere(asking, name, info.NodeID)
+		if err != nil && isNew(name) {
+			warnings = append(warnings, fmt.Sprintf("the container gets a new, empty volume %s, "+
+				"and no manager could tell whether the swarm has that volume's data on another node", name))
+		}
 		if len(nodes) == 0 {
 			continue
 		}
 
 		problem := fmt.Sprintf("the swarm's volume %s is on %s", name, text.ListSome(nodes, 3))
 		advice := fmt.Sprintf("to use that data, repeat the command with 'shoal --node %s'", nodes[0])
-		if _, err := a.Volumes.InspectVolume(ctx, name); errdefs.IsNotFound(err) {
+		if !info.ControlAvailable {
+			advice += " on a manager"
+		}
+
+		if isNew(name) {
 			return nil, invalidArgument("%s, and the container would get an empty one: %s; "+
 				"for a separate volume on this node, first run 'shoal volume create %s'", problem, advice, name)
 		}

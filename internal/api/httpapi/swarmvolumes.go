@@ -19,7 +19,8 @@ type VolumeRecords interface {
 	// SwarmVolumes describes the volume that ref names, or all if it is empty.
 	SwarmVolumes(ctx context.Context, ref string) ([]cluster.VolumeStatus, error)
 	// FindVolumeElsewhere returns the hostnames of the nodes with a volume's data, unless the given node is among them.
-	FindVolumeElsewhere(name, nodeID string) []string
+	// It returns an error on a worker that gets no answer from a manager.
+	FindVolumeElsewhere(ctx context.Context, name, nodeID string) ([]string, error)
 	UpdateVolume(ctx context.Context, req cluster.VolumeRequest) error
 	AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error
 	// BackUpVolume asks for a backup, and returns the number that [cluster.BackupState.Answered] will reach.

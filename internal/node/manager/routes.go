@@ -34,6 +34,7 @@ func (m *Manager) routes() http.Handler {
 	mux.HandleFunc("POST "+rpc.PathAttach, m.handleAttach)
 	mux.HandleFunc("POST "+rpc.PathUsage, m.handleUsage)
 	mux.HandleFunc("POST "+rpc.PathOldImages, m.handleOldImages)
+	mux.HandleFunc("POST "+rpc.PathVolumeHomes, m.handleVolumeHomes)
 	mux.Handle("POST "+rpc.PathOwnTunnels, m.ownTunnelsHandler())
 	mux.Handle("POST "+previewcall.Path, link.LongLived(m.relayPreviewCall))
 

@@ -120,3 +120,19 @@ func DescribeBorrowing(snap *store.Snapshot, v *cluster.Volume, svc *cluster.Ser
 	}
 	return note
 }
+
+// FindElsewhere returns the hostnames of the nodes that have the named volume's data, or nil if the given node is among
+// them.
+func FindElsewhere(snap *store.Snapshot, name, nodeID string) (hostnames []string) {
+	for v := range snap.VolumesByName(name) {
+		if v.Home == nodeID {
+			return nil
+		}
+		if HoldsData(v) {
+			hostnames = append(hostnames, Hostname(snap, v.Home))
+		}
+	}
+
+	slices.Sort(hostnames)
+	return hostnames
+}

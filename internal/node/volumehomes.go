@@ -1,0 +1,32 @@
+package node
+
+import (
+	"context"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/node/rpc"
+)
+
+// homesBackend implements [httpapi.SwarmVolumes].
+type homesBackend struct {
+	*control.Control
+	node *localNode
+}
+
+// FindVolumeElsewhere asks a manager if this node is a worker, which knows only its own volumes.
+func (b homesBackend) FindVolumeElsewhere(ctx context.Context, name, nodeID string) (hostnames []string, err error) {
+	m := b.node.member.Load()
+	if m == nil || b.Replica() != nil {
+		return b.Control.FindVolumeElsewhere(ctx, name, nodeID)
+	}
+
+	l := m.link.Load()
+	if l == nil {
+		return nil, errdefs.ErrUnavailable.WithMessage("there is no connection to a manager")
+	}
+
+	err = rpc.Post(ctx, l.Client(), rpc.PathVolumeHomes, name, &hostnames)
+	return hostnames, err
+}
