@@ -295,7 +295,7 @@ func (l *routeLabels) newRouter(service, name string, written *labels.Router) *R
 	redirects := func(m httproute.Middleware) bool { return m.RedirectScheme != nil }
 	sendsToHTTPS := !written.HTTPS && slices.ContainsFunc(route.Middlewares, redirects)
 	if !sendsToHTTPS && written.Service != labels.NoService {
-		r.whole.Services, r.whole.target = l.findUpstream(service, written.Service)
+		r.whole.Services, r.whole.target = l.findUpstream(service, name, written)
 	}
 
 	if r.IsOnEdge {
@@ -325,11 +325,17 @@ func listSchemes(router *labels.Router) []string {
 	return []string{"http"}
 }
 
-// findUpstream returns the services behind a load balancer, and the port that it names or 0. If another stack defines
-// it, the router's owner stands for them.
-func (l *routeLabels) findUpstream(owner, balancer string) (services []string, target uint32) {
+// findUpstream returns the services behind a router's load balancer, and the port that it names or 0. If none of the
+// services defines it, or the edge would not lend it, the router's owner stands for them.
+func (l *routeLabels) findUpstream(owner, name string, router *labels.Router) (services []string, target uint32) {
+	from, balancer := l.asDefiner(owner), router.Service
+	isInCopy := func(lender string) bool {
+		stack := l.asDefiner(lender).Stack
+		return from.Stack != "" && l.isOnEdge(owner) && l.defs[from.NameIn(stack)].HasCopyOf(name, router)
+	}
+
 	services = l.findDefiners(l.balancers[balancer], owner)
-	if len(services) == 0 {
+	if len(services) == 0 || slices.ContainsFunc(services, isInCopy) {
 		return []string{owner}, 0
 	}
 	return services, uint32(l.defs[services[0]].Services[balancer].LoadBalancer.Server.Port)

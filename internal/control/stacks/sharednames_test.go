@@ -58,14 +58,16 @@ func TestNamesThatStacksShare(t *testing.T) {
 		{"the first of two lenders goes", lent + "|platform_mw" + wideGate + "|rm infra_mw", opens},
 		{"a lender returns under another name", lent + "|rm infra_mw|platform_mw" + wideGate, opens},
 		{"a neighbor fills a gap", own + "|pay_web" + usesGate + "|wiki_web" + wideGate, opens},
-		{"a copy loses its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
-			" .routers.r.service=app|stg_app" + balancer + "|stg_web" + front + "|stg_app", opens},
+		{"a neighbor loses its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
+			" .routers.r.service=app|stg_app" + balancer + "|stg_gate" + front + "|stg_app", opens},
 		{"a hidden site appears", hidden + "|pay_web .routers.r.rule=Host(`pay.test`)", "shoal.edge=false"},
 		{"the same after a removal", hidden + "|rm pay_web|pay_web shoal.http=pay.test", "shoal.edge=false"},
 		{"a port around a neighbor's guard", guarded + "|pay_web port" + openSite, opens},
 		{"a host around a neighbor's guard", guarded + "|pay_web shoal.http=new.test" + openSite, "new.test/admin"},
 		{"a port from another stack", "big_db port shoal.publish.from=10.0.0.7|rm big_db|pay_db port", "port 8610"},
 
+		{"a copy's router comes before its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
+			" .routers.r.service=app|stg_web" + front, ""},
 		{"a port that moves with its list", "big_db port shoal.publish.from=10.0.0.7|rm big_db|" +
 			"pay_db port shoal.publish.from=10.0.0.7", ""},
 		{"a definition moves to a lender", own + "|infra_mw" + narrowGate + "|pay_web" + usesGate, ""},

@@ -45,6 +45,8 @@ type resolver struct {
 	definers    func() map[string][]source // see indexDefinitions
 	config      *TraefikConfig
 	copiedBytes int // of the current service's routes
+
+	deployedBalancers map[string]map[string]bool // by stack; filled on demand
 }
 
 // newResolver returns a resolver that calls all only if a service refers to another's labels.
@@ -53,6 +55,8 @@ func newResolver(snap *store.Snapshot, all func() []source) *resolver {
 		snap:     snap,
 		config:   ReadTraefikConfig(snap, snap.EdgeSettings().TraefikConfig),
 		definers: sync.OnceValue(func() map[string][]source { return indexDefinitions(all()) }),
+
+		deployedBalancers: map[string]map[string]bool{},
 	}
 }
 
@@ -68,7 +72,7 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 	}
 
 	err := cmp.Or(src.err, r.addPreviewLogin(&e.Route, src),
-		r.setUpstream(&e.Route, src, router.Service), r.addMiddlewares(&e.Route, src, router.Middlewares))
+		r.setUpstream(&e.Route, src, name), r.addMiddlewares(&e.Route, src, router.Middlewares))
 	if err == nil {
 		err = r.addSignIn(e)
 	}
@@ -158,7 +162,8 @@ func findDefinition[T any](
 	return found, nil
 }
 
-func (r *resolver) setUpstream(route *httproute.Route, from source, name string) error {
+func (r *resolver) setUpstream(route *httproute.Route, from source, router string) error {
+	name := from.defs.Routers[router].Service
 	if name == labels.NoService {
 		return nil
 	}
@@ -171,6 +176,9 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, name string)
 	}
 	owners, err := findDefinition(r, from, "load balancer", name, get)
 	if err != nil {
+		return err
+	}
+	if err := r.checkMayBorrow(from, router, owners); err != nil {
 		return err
 	}
 

@@ -1,5 +1,7 @@
 package labels
 
+import "strings"
+
 // Definer is a service whose labels define or use the name of a middleware or a load balancer.
 type Definer struct {
 	// Stack is "" for a service outside any stack.
@@ -26,4 +28,23 @@ func ChooseDefiners[T any](all []T, from Definer, describe func(T) Definer) []T 
 		return inStack
 	}
 	return all
+}
+
+// NameIn returns the name that the service has in a copy of its Compose file that is deployed as another stack.
+func (d Definer) NameIn(stack string) string {
+	return stack + "_" + strings.TrimPrefix(d.Service, d.Stack+"_")
+}
+
+// HasCopyOf reports whether the labels have a router of another service under the same name but with another rule, and
+// get its load balancer from elsewhere too. In a service of the same name, that shows two copies of one Compose file,
+// such as staging and production. Each is meant to use its own load balancer, even while that is missing.
+//
+// Copies with the same rule share their visitors anyway, as in a blue-green deployment. d may be nil.
+func (d *Definitions) HasCopyOf(name string, r *Router) bool {
+	if d == nil || d.Services[r.Service] != nil {
+		return false
+	}
+
+	own := d.Routers[name]
+	return own != nil && own.Service == r.Service && own.Rule != r.Rule
 }
