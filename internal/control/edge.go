@@ -53,7 +53,12 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 			}
 		}
 
+		had := readFileMiddlewares(tx.Snapshot)
 		putEdge(tx, spec)
+		if err := checkFileMiddlewares(ctx, tx.Snapshot, had); err != nil {
+			return err
+		}
+
 		for cert := range store.List[*cluster.Certificate](tx.Snapshot) {
 			if !cert.RetryAt.IsZero() {
 				cert = new(*cert)

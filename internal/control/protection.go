@@ -45,18 +45,23 @@ func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs
 
 	view := visible.To(ctx)
 	for s := range store.List[*cluster.Service](snap) {
-		if other := s.Spec.Labels[cluster.LabelStack]; other != name {
-			stack.Neighbors = append(stack.Neighbors, losses.Neighbor{
-				Spec:            &s.Spec,
-				IsProtected:     IsProtected(snap, other),
-				IsHidden:        !view.SeesStack(other),
-				IsInMaintenance: snap.Maintenance(other) != nil,
-			})
+		if s.Spec.Labels[cluster.LabelStack] != name {
+			stack.Neighbors = append(stack.Neighbors, describeNeighbor(view, snap, s))
 		}
 	}
 
 	stack.FormerNeighbors, stack.IsInMaintenance = listFormerNeighbors(ctx, snap, name), snap.Maintenance(name) != nil
 	return stack
+}
+
+func describeNeighbor(view visible.View, snap *store.Snapshot, s *cluster.Service) losses.Neighbor {
+	stack := s.Spec.Labels[cluster.LabelStack]
+	return losses.Neighbor{
+		Spec:            &s.Spec,
+		IsProtected:     IsProtected(snap, stack),
+		IsHidden:        !view.SeesStack(stack),
+		IsInMaintenance: snap.Maintenance(stack) != nil,
+	}
 }
 
 // listFormerNeighbors returns [losses.Stack.FormerNeighbors] for the named stack.

@@ -259,7 +259,12 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 				return err
 			}
 
-			return createConfigVersion(ctx, tx, old, spec, newID, cluster.MadeByDeploy)
+			had := readFileMiddlewares(tx.Snapshot)
+			err = createConfigVersion(ctx, tx, old, spec, newID, cluster.MadeByDeploy)
+			if err != nil || m.isDeploy { // a deploy is checked as a whole, with what its user allows
+				return err
+			}
+			return checkFileMiddlewares(ctx, tx.Snapshot, had)
 		}
 
 		n := old.Clone().(*cluster.Config)

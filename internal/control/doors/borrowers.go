@@ -51,12 +51,7 @@ func CompareBorrowers(
 	had, has := others.join(before.labels), others.join(after.labels)
 	had.defineFormer(slices.Concat(former, before.former))
 
-	affected := filter(slices.Sorted(maps.Keys(others.specs)), func(service string) bool {
-		routers := slices.Collect(maps.Values(others.defs[service].Routers))
-		return slices.ContainsFunc(routers, func(r *labels.Router) bool {
-			return !reflect.DeepEqual(had.expand(service, r.Middlewares), has.expand(service, r.Middlewares))
-		})
-	})
+	affected := others.listAffected(had, has)
 
 	// A route that loses a middleware serves nobody, and is compared when that returns.
 	isGone := func(c Check) bool { return c.Kind == ForeignMiddleware && len(had.middlewares[c.Name]) > 0 }
@@ -71,6 +66,29 @@ func CompareBorrowers(
 		return !d.isPort() && d.Router.IsOnEdge && d.Router.hasRivals && slices.ContainsFunc(old.routers, hasServed)
 	})
 	return found
+}
+
+// FindOpeningsByFile returns what opens at the routes of a swarm's services when the edge's Traefik config has other
+// middlewares.
+func FindOpeningsByFile(specs map[string]swarm.ServiceSpec, before, after map[string]*httproute.Middleware) []Opening {
+	had := readRoutes(nil, specs)
+	has := new(*had)
+	had.file, has.file = before, after
+
+	affected := filter(had.listAffected(had, has), had.isOnEdge) // a Traefik reads its own file
+	return filter(FindOpenings(had.list(affected), has.list(affected)), func(o Opening) bool {
+		return len(o.Door.Services) > 0 && !o.Door.isPort()
+	})
+}
+
+// listAffected names those of the services that have a router whose middlewares differ between two sets of labels.
+func (l *routeLabels) listAffected(had, has *routeLabels) []string {
+	return filter(slices.Sorted(maps.Keys(l.specs)), func(service string) bool {
+		routers := slices.Collect(maps.Values(l.defs[service].Routers))
+		return slices.ContainsFunc(routers, func(r *labels.Router) bool {
+			return !reflect.DeepEqual(had.expand(service, r.Middlewares), has.expand(service, r.Middlewares))
+		})
+	})
 }
 
 // lendable is the middlewares that a service defines, by name.

@@ -79,6 +79,8 @@ type routeLabels struct {
 	// lenders, if set, returns the labels of the swarm's other services. isWholeSwarm means that there are none.
 	lenders      func() *routeLabels
 	isWholeSwarm bool
+	// file, if set, holds the middlewares of the edge's Traefik config.
+	file map[string]*httproute.Middleware
 }
 
 func readRoutes(records Records, specs map[string]swarm.ServiceSpec) *routeLabels {
@@ -157,7 +159,7 @@ func (l *routeLabels) findDefiners(definers []string, from string) []string {
 // definitions that contradict each other, since any of them may be the one that remains.
 func (l *routeLabels) findMiddleware(from, name string) (found []usedMiddleware) {
 	if strings.HasSuffix(name, labels.FileSuffix) {
-		return []usedMiddleware{{name: name}}
+		return []usedMiddleware{{name: name, definition: l.file[name]}}
 	}
 
 	// The members of a lent chain are first looked up as the lender means them.

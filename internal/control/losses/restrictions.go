@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/lib/text"
@@ -151,6 +152,20 @@ func compareNeighborsDoors(before, after *Inventory) []Loss {
 		}
 		return loss, o.Door.Address
 	})...)
+}
+
+// CompareTraefikConfigs returns what a swarm's services lose when the edge's Traefik config has other middlewares.
+func CompareTraefikConfigs(services []Neighbor, before, after map[string]*httproute.Middleware) []Loss {
+	byName, specs := map[string]Neighbor{}, map[string]swarm.ServiceSpec{}
+	for _, n := range services {
+		byName[n.Spec.Name], specs[n.Spec.Name] = n, *n.Spec
+	}
+
+	return describeOpenings(doors.FindOpeningsByFile(specs, before, after), func(o doors.Opening) (Loss, string) {
+		loss, subject := describeBorrowersOpening(o, byName[o.Door.Owner])
+		loss.Advice = "keep that middleware as it is, or change the edge's config with 'shoal config rotate'"
+		return loss, subject
+	})
 }
 
 // describeBorrowersOpening is [describeOpening] for a route of another stack that relies on this stack's check.
