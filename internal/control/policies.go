@@ -4,15 +4,19 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
 
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -149,4 +153,26 @@ func policyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 		return []string{fmt.Sprintf("service %s also gets the settings of policy %s", s.Spec.Name, p.Stacks)}
 	}
 	return nil
+}
+
+// FindPoliciesLeftBehind returns a loss for each policy that a stack with these specs escapes by a rename. snap is the
+// cluster state without them.
+func FindPoliciesLeftBehind(ctx context.Context, snap *store.Snapshot, specs rollout.Specs) (found []losses.Loss) {
+	var named []string
+	for _, name := range slices.Sorted(maps.Keys(specs)) {
+		spec := new(specs[name])
+		left := policy.FindLeftBehind(snap, spec)
+		if left == nil || slices.Contains(named, left.Stack) || !visible.To(ctx).SeesStack(left.Stack) {
+			continue
+		}
+
+		stack := spec.Labels[cluster.LabelStack]
+		named, found = append(named, left.Stack), append(found, losses.Loss{
+			Kind: shoalapi.AllowRestrictions,
+			Text: fmt.Sprintf("%s takes over volume %s from stack %s, whose policy %s does not cover the new name, "+
+				"and whose operators keep their roles", name, left.Volume, left.Stack, left.Policy.Stacks),
+			Advice: "first give stack " + stack + " the same policy: see 'shoal policy ls'",
+		})
+	}
+	return found
 }

@@ -38,6 +38,7 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		checkLogDriver(old.TaskTemplate.LogDriver, spec.TaskTemplate.LogDriver),
 		checkVolumeLabels(was.Mounts, c.Mounts),
 		checkVolumeLabelsKept(was.Mounts, c.Mounts),
+		f.checkVolumesNotTakenOver(old, spec),
 		f.checkTimeZoneCreation(was, c),
 		f.checkBackupsFollowed(old, spec),
 		f.checkFreezeKept(old, spec),

@@ -111,6 +111,7 @@ func (d draft) checkLosses(
 	found = append(found, losses.AddedFiles(sub.AddedFiles)...)
 	found = append(found, losses.Compare(losses.Derive(had), losses.Derive(has))...)
 	found = append(found, control.FindTraefikConfigLosses(ctx, before, d.snapshot())...)
+	found = append(found, control.FindPoliciesLeftBehind(ctx, before, specs)...)
 	found = append(found, byHand.findReopened(deployed, specs)...)
 	found = append(found, d.findLockouts(ctx, sub, before)...)
 	for _, loss := range sub.adaptLosses(found, before, d.snapshot()) {

@@ -1,0 +1,87 @@
+package stacks_test
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+func readingVolume(name string) string {
+	return onContainer(fmt.Sprintf(`"Mounts":[{"Type":"volume","Target":"/r","Source":%q,"ReadOnly":true}]`, name))
+}
+
+func TestTheOldNamesOperatorCannotMountARenamedStacksVolume(t *testing.T) {
+	const refusal = "a protected stack writes to"
+	for name, c := range map[string]struct {
+		othersMount       string
+		isProtected, runs bool
+		want              string
+	}{
+		"renamed":                  {withVolume("shop_data", ""), true, false, refusal},
+		"a protected reader":       {readingVolume("shop_data"), true, false, ""},
+		"an unprotected writer":    {withVolume("shop_data", ""), false, false, ""},
+		"both stacks use it still": {withVolume("shop_data", ""), true, true, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newPolicySwarm(t)
+			owners := []string{"stack shop", "stack store"}
+			w.put(store.Create(&cluster.Volume{ID: "d", Name: "shop_data", Owners: owners}))
+			if c.runs {
+				w.want(w.deploy(w.anna, "shop_db", withVolume("shop_data", "")), "")
+			}
+			w.want(w.deploy(w.root, "store_db", c.othersMount), "")
+			w.put(store.Create(&cluster.Stack{ID: "store", IsProtected: c.isProtected}))
+
+			w.want(w.deploy(w.anna, "shop_peek", readingVolume("shop_data")), c.want)
+		})
+	}
+}
+
+func TestARenameSaysThatThePolicyStaysBehind(t *testing.T) {
+	for name, c := range map[string]struct {
+		policies []string
+		mount    string
+		runs     bool
+		want     string
+	}{
+		"no policy for the new name": {policies: []string{`"Egress":"none"`}, want: "policy shop* does not cover"},
+		"a wider one": {
+			policies: []string{`"Egress":"none"`, `"Stacks":"store","Egress":"public"`},
+			want:     "policy shop* does not cover",
+		},
+		"an equal one":          {policies: []string{`"Egress":"none"`, `"Stacks":"store","Egress":"none"`}},
+		"none for the old name": {},
+		"a reader":              {policies: []string{`"Egress":"none"`}, mount: readingVolume("shop_data")},
+		"the old stack runs on": {policies: []string{`"Egress":"none"`}, runs: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newEdgeSwarm(t)
+			w.put(store.Create(&cluster.Volume{ID: "d", Name: "shop_data", Owners: []string{"stack shop"}}))
+			if c.runs {
+				w.want(w.deploy(w.root, "shop_db", readingVolume("shop_data")), "")
+			}
+			for _, settings := range c.policies {
+				w.want(w.setPolicy(settings), "")
+			}
+
+			db := w.specWith("store_db", cmp.Or(c.mount, withVolume("shop_data", "")))
+			for _, want := range []string{c.want, ""} { // only the first deploy takes the volume
+				out, err := w.SubmitStack(w.root, "store", stackOf(shoalapi.SubmittedService{Spec: db}))
+				w.want(err, "")
+
+				got := fmt.Sprint(out.Losses)
+				if (len(out.Losses) > 0) != (want != "") || !strings.Contains(got, want) {
+					t.Errorf("got the losses %s, want %q", got, want)
+				}
+				if n := strings.Count(fmt.Sprint(out.Warnings), "does not cover"); n != len(out.Losses) {
+					t.Errorf("got the warnings %q, want one for each loss", out.Warnings)
+				}
+			}
+		})
+	}
+}
