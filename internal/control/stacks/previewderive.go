@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -72,6 +73,11 @@ func (s *submission) keepExternalNetworksInternal(snap *store.Snapshot) {
 	for i, planned := range s.Networks {
 		switch n, exists := snap.NetworkByName(planned.Name); {
 		case originals[planned.Name] == "":
+			if original := guessInternalOriginal(snap, p, planned); original != "" && (!exists || n.Spec.Internal) {
+				s.Networks[i].Internal = true
+				s.warn("network %s is internal, like the swarm's %s: if it is no copy of that, give it another name",
+					planned.Name, original)
+			}
 		case !exists || n.Spec.Internal:
 			s.Networks[i].Internal = true
 		default:
@@ -79,6 +85,21 @@ func (s *submission) keepExternalNetworksInternal(snap *store.Snapshot) {
 				planned.Name, originals[planned.Name])
 		}
 	}
+}
+
+// guessInternalOriginal returns the name of an internal network of which a preview's network seems to be the copy, or
+// "". While production is down, or before it uses the network, only the name shows that.
+func guessInternalOriginal(snap *store.Snapshot, p *cluster.Preview, planned network.CreateRequest) (name string) {
+	for n := range store.List[*cluster.Network](snap) {
+		switch stack := n.Spec.Labels[cluster.LabelStack]; {
+		case planned.Internal || stack == p.ID || p.OwnName(n.Spec.Name) != planned.Name:
+		case stack == p.Parent:
+			return ""
+		case n.Spec.Internal:
+			name = n.Spec.Name
+		}
+	}
+	return name
 }
 
 // checkLoginStays refuses rules that remove the login from a route that a preview has only because of that login.

@@ -123,6 +123,36 @@ func TestAPreviewsCopyOfAnExternalNetworkStaysInternal(t *testing.T) {
 	}
 }
 
+func TestAnExternalNetworkStaysInternalWhileProductionIsDown(t *testing.T) {
+	for name, c := range map[string]struct {
+		parentHasOwn, want bool
+	}{
+		"production is down":               {want: true},
+		"production's own has such a name": {parentHasOwn: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newPreviewSwarm(t)
+			closed := network.CreateRequest{Name: "closed", Driver: "overlay", Internal: true}
+			w.want(errorOf(w.Control.CreateNetwork(w.root, closed)), "")
+			if c.parentHasOwn {
+				own := network.CreateRequest{Name: "shop_closed", Driver: "overlay", Labels: inStack("shop")}
+				w.want(errorOf(w.Control.CreateNetwork(w.root, own)), "")
+			}
+
+			sub := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop--a_web", scaledTo(1))})
+			copied := network.CreateRequest{Name: "shop--a_closed", Driver: "overlay", Labels: inStack("shop--a")}
+			sub.Networks = append(sub.Networks, copied)
+			out, err := w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)
+			w.want(err, "")
+
+			n, _ := w.Replica().NetworkByName("shop--a_closed")
+			if n.Spec.Internal != c.want || strings.Contains(fmt.Sprint(out.Warnings), "is internal") != c.want {
+				t.Errorf("got internal %t and the warnings %q, want %t", n.Spec.Internal, out.Warnings, c.want)
+			}
+		})
+	}
+}
+
 // putService stores a service without any check, as an older version may have.
 func (w *twoStacks) putService(name, settings string) {
 	w.put(store.Create(&cluster.Service{Service: swarm.Service{ID: name, Spec: w.specWith(name, settings)}}))
