@@ -55,7 +55,7 @@ type EdgeSpec struct {
 }
 
 // Edge holds the settings of the swarm's HTTP proxy. There is at most one. It is kept when the edge is disabled, so
-// that the ACME account survives. AccountKey is its state part.
+// that the ACME account survives. AccountKey and RemovedGuards are its state part.
 type Edge struct {
 	ID string
 	swarm.Meta
@@ -67,6 +67,24 @@ type Edge struct {
 	Token string
 	// AccountKey is the private key of the ACME account, in SEC 1 DER. It is empty until the first order.
 	AccountKey []byte `json:",omitempty"`
+	// RemovedGuards is a hint of [Level8].
+	RemovedGuards []RemovedGuard `json:",omitempty"`
+}
+
+// RemovedGuard is a service that was removed outside a deploy, and whose checked routes would fall to wider ones. The
+// edge responds with 503 there instead; see ADR 151.
+type RemovedGuard struct {
+	Service FormerService
+	Stack   string `json:",omitempty"`
+	Routes  []ClosedRoute
+}
+
+// ClosedRoute is a router of a [RemovedGuard].
+type ClosedRoute struct {
+	Router, Rule string
+	Priority     int
+	// Heir is the name of the service whose wider route would get the requests.
+	Heir string
 }
 
 // Certificate holds the certificate of one host name, which is its ID, and the progress of the next order. It has no
@@ -104,7 +122,10 @@ func (c *Certificate) GetStateVersion() *uint64 { return &c.StateVersion }
 func (c *Certificate) Clone() Object            { return deepCopy(c) }
 
 // MergeState implements [Object].
-func (e *Edge) MergeState(from Object) { e.AccountKey = from.(*Edge).AccountKey }
+func (e *Edge) MergeState(from Object) {
+	state := from.(*Edge)
+	e.AccountKey, e.RemovedGuards = state.AccountKey, state.RemovedGuards
+}
 
 // MergeState does nothing, because the record has no state part.
 func (*Certificate) MergeState(Object) {}

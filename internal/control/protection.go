@@ -89,8 +89,12 @@ func listFormerNeighbors(ctx context.Context, snap *store.Snapshot, name string)
 // refuses one that takes something away from a protected stack, and keeps track of what a stack has closed.
 func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) error) error {
 	return m.Update(ctx, func(tx *store.Tx) error {
+		if err := fn(tx); err != nil {
+			return err
+		}
+
 		// A deploy is checked as a whole, with what its user allows.
-		if err := fn(tx); err != nil || m.isDeploy {
+		if err := m.trackGuards(tx); err != nil || m.isDeploy {
 			return err
 		}
 

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 // silentKinds lists the records that are written along with others, or whose writers call [Write] themselves.
@@ -23,7 +24,7 @@ var silentKinds = []cluster.Kind{
 // describe returns the entry for a write. Its Action is empty if the write gets none.
 func describe(e store.Event) (a cluster.Audit) {
 	record := cmp.Or(e.New, e.Old)
-	if record == nil || slices.Contains(silentKinds, e.Kind) {
+	if record == nil || slices.Contains(silentKinds, e.Kind) || roles.ChangesOnlyGuards(e) {
 		return a
 	}
 	if img, ok := e.New.(*cluster.Image); ok && img.Pushed {

@@ -52,6 +52,10 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		if isHarmlessRise(e) {
 			return nil // written along with what needs the level
 		}
+	case cluster.KindEdge:
+		if ChangesOnlyGuards(e) {
+			return nil // written along with a service
+		}
 	case cluster.KindImage:
 		return p.checkImageChange(snap, e)
 	case cluster.KindPreview:
@@ -87,6 +91,19 @@ func isRotatedTask(e store.Event) bool {
 	rest, had := t.Clone().(*cluster.Task), old.Spec.ContainerSpec
 	rest.Spec.ContainerSpec.Secrets, rest.Spec.ContainerSpec.Configs = had.Secrets, had.Configs
 	return sameEncoding(rest, old)
+}
+
+// ChangesOnlyGuards reports whether a change gives the edge other [cluster.Edge.RemovedGuards], and nothing else.
+func ChangesOnlyGuards(e store.Event) bool {
+	old, _ := e.Old.(*cluster.Edge)
+	edge, _ := e.New.(*cluster.Edge)
+	if old == nil || edge == nil || sameEncoding(old.RemovedGuards, edge.RemovedGuards) {
+		return false
+	}
+
+	rest := *edge
+	rest.Meta, rest.StateVersion, rest.RemovedGuards = old.Meta, old.StateVersion, old.RemovedGuards
+	return sameEncoding(&rest, old)
 }
 
 // isHarmlessRise reports whether a change to the swarm only raises its level, and ends no upgrade's way back.

@@ -11,5 +11,5 @@ import (
 func ListBlocked(snap *store.Snapshot, stack string) Table {
 	own := readSources(snap, func(s *cluster.Service) bool { return s.Spec.Labels[cluster.LabelStack] == stack })
 	table := buildFrom(snap, own, func() []source { return readSources(snap, nil) })
-	return slices.DeleteFunc(table, func(e *Entry) bool { return !e.Route.Blocked })
+	return slices.DeleteFunc(table, func(e *Entry) bool { return !e.Route.Blocked || e.IsClosed })
 }

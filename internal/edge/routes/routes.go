@@ -35,8 +35,10 @@ type Entry struct {
 	Problem string
 	// Rivals holds the names of the other services that Problem mentions.
 	Rivals []string
-	// NeedsNoCertificate is set for the route of a console that brings its own.
+	// NeedsNoCertificate is set for the route of a console that brings its own, and for a closed route.
 	NeedsNoCertificate bool
+	// IsClosed marks a [cluster.ClosedRoute]. It is not in the labels of Service.
+	IsClosed bool
 }
 
 // Build returns the routing table for the services in snap.
@@ -97,6 +99,7 @@ func buildFrom(snap *store.Snapshot, sources []source, all func() []source) Tabl
 
 	table.assignMaintenance(snap)
 	table.assignWildcards(snap)
+	table = append(table.listClosed(snap), table...) // first, since the wider route may have the same priority
 	slices.SortStableFunc(table, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
 	if c := snap.Console(); c != nil {
 		table = slices.Insert(table, 0, consoleEntry(c.Spec))

@@ -22,7 +22,7 @@ func DescribeUncoveredPaths(services []swarm.Service, isRemoved func(swarm.Servi
 	}
 
 	for _, o := range doors.FindUncovered(removed, others) {
-		sentence := fmt.Sprintf("without %s, %s serves %s to visitors whom the %s keeps out",
+		sentence := fmt.Sprintf("without %s, %s would serve %s to visitors whom the %s keeps out",
 			o.Closed.Owner, o.Door.Owner, o.Closed.Address, o.Check)
 		if o.Check.Kind != doors.OriginCheck && !slices.Contains(sentences, sentence) { // that goes with its sign-in
 			sentences = append(sentences, sentence)

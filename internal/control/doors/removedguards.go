@@ -1,0 +1,99 @@
+package doors
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
+)
+
+// DescribeGuard returns a removed service without its closed routes, and reports whether it has a route with a check.
+func DescribeGuard(spec *swarm.ServiceSpec) (g cluster.RemovedGuard, isGuard bool) {
+	g.Stack = spec.Labels[cluster.LabelStack]
+	g.Service = cluster.FormerService{Name: spec.Name, Image: cluster.ImageOf(spec)}
+	g.Service.Exposure.Labels = cluster.ExposureOf(spec).Labels(cluster.AllOfAccess)
+
+	isChecked := func(d *Door) bool { return !d.isPort() && d.Router.IsOnEdge && hasChecks(d) }
+	return g, slices.ContainsFunc(ListOne(spec).All, isChecked)
+}
+
+// KeepClosed returns those of the removed services that still have routes to keep closed, with these routes. specs
+// holds all services of the swarm, and file the middlewares of the edge's Traefik config.
+//
+// A route stays closed while its requests would reach the same program through a wider route that lacks one of its
+// checks. A router that names the address itself shows what the user wants there.
+func KeepClosed(
+	guards []cluster.RemovedGuard,
+	specs map[string]swarm.ServiceSpec,
+	file map[string]*httproute.Middleware,
+) (kept []cluster.RemovedGuard) {
+	live := readRoutes(nil, specs)
+	live.file = file
+	now := live.list(slices.Sorted(maps.Keys(specs)))
+
+	for _, g := range guards {
+		g.Routes = now.listUnguarded(g)
+		if len(g.Routes) > 0 {
+			kept = append(kept, g)
+		}
+	}
+	return kept
+}
+
+// listUnguarded returns the routers of a removed service that [KeepClosed] keeps closed.
+func (l *Doors) listUnguarded(g cluster.RemovedGuard) (closed []cluster.ClosedRoute) {
+	const removed = " removed" // no service can have this name, whereas the old one may be in use again
+
+	spec := specOf(g.Service)
+	spec.Labels = map[string]string{cluster.LabelStack: g.Stack}
+	maps.Copy(spec.Labels, g.Service.Exposure.Labels)
+
+	then := l.labels.join(readRoutes(nil, map[string]swarm.ServiceSpec{removed: *spec}))
+	then.file = l.labels.file
+
+	for _, r := range then.listRouters(removed) {
+		// Another program knows nothing of the path that falls to it.
+		knowsPath := func(d *Door) bool {
+			wasHeir := func(old cluster.ClosedRoute) bool { return old.Heir == d.Owner }
+			return slices.ContainsFunc(g.Routes, wasHeir) || slices.ContainsFunc(d.Services, func(name string) bool {
+				return slices.Contains(r.whole.Services, name) || MayRunSameProgram(spec, new(l.specs[name]))
+			})
+		}
+
+		if heirs := filter(l.listHeirs(r), knowsPath); len(heirs) > 0 {
+			closed = append(closed, cluster.ClosedRoute{
+				Router:   r.Name,
+				Rule:     r.rule,
+				Priority: r.priority,
+				Heir:     heirs[0].Owner,
+			})
+		}
+	}
+	return closed
+}
+
+// listHeirs returns the wider routes that get the requests of a router which is not in the list, without its checks.
+func (l *Doors) listHeirs(r *Router) (heirs []*Door) {
+	// A visitor whom the rule ClientIP does not match has always gone to the wider route.
+	keepsOut := func(c Check) bool { return c.Kind != ClientRule }
+	namesAddress := func(d *Door) bool { return !d.isInherited }
+
+	for _, old := range filter(r.doors, hasChecks) {
+		for _, p := range listProbes(old) {
+			met, overOther := l.serve(p), l.serve(p.overOtherScheme())
+			if slices.ContainsFunc(slices.Concat(met, overOther), namesAddress) {
+				continue
+			}
+
+			met = append(met, filter(overOther, func(d *Door) bool { return protects(r, d.Router) })...)
+			heirs = append(heirs, filter(met, func(d *Door) bool {
+				isWider := d.Router.IsOnEdge && r.compareRank(d.Router) >= 0
+				return isWider && slices.ContainsFunc(new(comparison).listLost(old, d), keepsOut)
+			})...)
+		}
+	}
+	return heirs
+}

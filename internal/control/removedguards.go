@@ -1,0 +1,91 @@
+package control
+
+import (
+	"reflect"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/doors"
+)
+
+// maxGuardsSize bounds the bytes of one stack's removed guards in the edge's record.
+const maxGuardsSize = 256 << 10
+
+// trackGuards keeps the paths of a removed service closed if they would fall to a wider route, and forgets the paths
+// that need that no longer. tx includes the change. A deploy closes no path, since its plan names what it opens.
+//
+// Docker's client cannot show a warning for a removal, and a refusal would break `docker stack rm`.
+func (m *Manager) trackGuards(tx *store.Tx) error {
+	edge, exists := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID)
+	if !exists || !tx.ManagersSupport(cluster.Level8) {
+		return nil
+	}
+
+	events := tx.Events()
+	i := slices.IndexFunc(events, changesExposure)
+	if i < 0 {
+		return nil
+	}
+
+	guards := edge.RemovedGuards
+	if old, _ := events[i].Old.(*cluster.Service); events[i].New == nil && !m.isDeploy {
+		if g, isGuard := doors.DescribeGuard(&old.Spec); isGuard {
+			guards = append(slices.Clone(guards), g)
+		}
+	}
+	if len(guards) == 0 {
+		return nil
+	}
+
+	specs := map[string]swarm.ServiceSpec{}
+	for s := range store.List[*cluster.Service](tx.Snapshot) {
+		if s.WantsEdge() {
+			specs[s.Spec.Name] = s.Spec
+		}
+	}
+
+	guards = doors.KeepClosed(guards, specs, readFileMiddlewares(tx.Snapshot))
+	if reflect.DeepEqual(guards, edge.RemovedGuards) {
+		return nil
+	}
+	if len(guards) > len(edge.RemovedGuards) {
+		if err := checkRoomForGuard(guards); err != nil {
+			return err
+		}
+	}
+
+	edge = cluster.ShallowCopy(edge)
+	edge.RemovedGuards = guards
+	tx.Write(store.PutState(edge))
+	return nil
+}
+
+// changesExposure reports whether the event creates or removes a service, or changes its ports, routes or egress list.
+func changesExposure(e store.Event) bool {
+	old, existed := e.Old.(*cluster.Service)
+	s, exists := e.New.(*cluster.Service)
+	if existed && exists {
+		return cluster.ExposureOf(&old.Spec).Digest() != cluster.ExposureOf(&s.Spec).Digest()
+	}
+	return existed || exists
+}
+
+// checkRoomForGuard refuses the last of the guards if its stack has too many. To forget one would open its paths.
+func checkRoomForGuard(guards []cluster.RemovedGuard) error {
+	last, size := guards[len(guards)-1], 0
+	for _, g := range guards {
+		if g.Stack == last.Stack {
+			encoded, _ := store.Marshal(g) // it is plain data
+			size += len(encoded)
+		}
+	}
+
+	if size > maxGuardsSize {
+		return refusal("service %s guards a path that another route would serve, and the edge cannot keep more "+
+			"paths closed: first remove its route's labels, or the other route", last.Service.Name)
+	}
+	return nil
+}
