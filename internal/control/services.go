@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/engine"
@@ -287,6 +288,12 @@ func (m *Manager) createService(
 		}
 		if err := checkIngressExists(tx.Snapshot, s, nil); err != nil {
 			return err
+		}
+
+		if !m.isDeploy { // a deploy names that among its losses
+			for _, loss := range FindPoliciesLeftBehind(ctx, tx.Snapshot, rollout.Specs{spec.Name: s.Spec}) {
+				notices = append(notices, loss.Text)
+			}
 		}
 
 		if tx.MayTakeLevel(cluster.Level3) && tx.HasZones() {

@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 )
 
 func readingVolume(name string) string {
@@ -83,5 +84,17 @@ func TestARenameSaysThatThePolicyStaysBehind(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestDockersClientHearsThatThePolicyStaysBehind(t *testing.T) {
+	w := newEdgeSwarm(t)
+	w.put(store.Create(&cluster.Volume{ID: "d", Name: "shop_data", Owners: []string{"stack shop"}}))
+	w.want(w.setPolicy(`"Egress":"none"`), "")
+
+	db := w.specWith("store_db", withVolume("shop_data", ""))
+	out, err := w.Control.CreateService(w.root, db, control.UpdateOptions{})
+	if err != nil || !strings.Contains(fmt.Sprint(out.Warnings), "policy shop* does not cover") {
+		t.Errorf("got %v and the warnings %q, want one on the policy", err, out.Warnings)
 	}
 }
