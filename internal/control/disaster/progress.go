@@ -168,7 +168,7 @@ func ListSites(snap *store.Snapshot, balancer string) (sites []shoalapi.Restored
 	byHost := map[string]shoalapi.RestoredSite{}
 	for _, e := range routes.Build(snap) {
 		for _, host := range e.Router.Hosts {
-			if e.Route.HTTPS {
+			if e.Route.HTTPS && !e.IsClosed {
 				byHost[host] = shoalapi.RestoredSite{URL: "https://" + host, Addrs: edges}
 			} else if byHost[host].URL == "" {
 				byHost[host] = shoalapi.RestoredSite{URL: "http://" + host, Addrs: edges}

@@ -237,7 +237,8 @@ func listRoutes(snap *store.Snapshot, stack string) routes.Table {
 		}
 
 		for _, e := range routes.BuildAround(snap, s) {
-			if e.Route.Rule != "" && (isOwn(e.Service) || slices.ContainsFunc(e.Route.Upstream.Services, isOwn)) {
+			isServed := e.Route.Rule != "" && !e.IsClosed
+			if isServed && (isOwn(e.Service) || slices.ContainsFunc(e.Route.Upstream.Services, isOwn)) {
 				own = append(own, e)
 			}
 		}
