@@ -83,8 +83,8 @@ type RemovedGuard struct {
 type ClosedRoute struct {
 	Router, Rule string
 	Priority     int
-	// Heir is the name of the service whose wider route would get the requests.
-	Heir string
+	// WiderService is the name of the service whose wider route would get the requests.
+	WiderService string
 }
 
 // Certificate holds the certificate of one host name, which is its ID, and the progress of the next order. It has no

@@ -57,26 +57,26 @@ func (l *Doors) listUnguarded(g cluster.RemovedGuard) (closed []cluster.ClosedRo
 	for _, r := range then.listRouters(removed) {
 		// Another program knows nothing of the path that falls to it.
 		knowsPath := func(d *Door) bool {
-			wasHeir := func(old cluster.ClosedRoute) bool { return old.Heir == d.Owner }
-			return slices.ContainsFunc(g.Routes, wasHeir) || slices.ContainsFunc(d.Services, func(name string) bool {
+			wasWider := func(old cluster.ClosedRoute) bool { return old.WiderService == d.Owner }
+			return slices.ContainsFunc(g.Routes, wasWider) || slices.ContainsFunc(d.Services, func(name string) bool {
 				return slices.Contains(r.whole.Services, name) || MayRunSameProgram(spec, new(l.specs[name]))
 			})
 		}
 
-		if heirs := filter(l.listHeirs(r), knowsPath); len(heirs) > 0 {
+		if wider := filter(l.listWiderRoutes(r), knowsPath); len(wider) > 0 {
 			closed = append(closed, cluster.ClosedRoute{
-				Router:   r.Name,
-				Rule:     r.rule,
-				Priority: r.priority,
-				Heir:     heirs[0].Owner,
+				Router:       r.Name,
+				Rule:         r.rule,
+				Priority:     r.priority,
+				WiderService: wider[0].Owner,
 			})
 		}
 	}
 	return closed
 }
 
-// listHeirs returns the wider routes that get the requests of a router which is not in the list, without its checks.
-func (l *Doors) listHeirs(r *Router) (heirs []*Door) {
+// listWiderRoutes returns the routes that get the requests of a router which is not in the list, without its checks.
+func (l *Doors) listWiderRoutes(r *Router) (wider []*Door) {
 	// A visitor whom the rule ClientIP does not match has always gone to the wider route.
 	keepsOut := func(c Check) bool { return c.Kind != ClientRule }
 	namesAddress := func(d *Door) bool { return !d.isInherited }
@@ -89,11 +89,11 @@ func (l *Doors) listHeirs(r *Router) (heirs []*Door) {
 			}
 
 			met = append(met, filter(overOther, func(d *Door) bool { return protects(r, d.Router) })...)
-			heirs = append(heirs, filter(met, func(d *Door) bool {
+			wider = append(wider, filter(met, func(d *Door) bool {
 				isWider := d.Router.IsOnEdge && r.compareRank(d.Router) >= 0
 				return isWider && slices.ContainsFunc(new(comparison).listLost(old, d), keepsOut)
 			})...)
 		}
 	}
-	return heirs
+	return wider
 }

@@ -19,13 +19,13 @@ func (t Table) listClosed(snap *store.Snapshot) (closed Table) {
 	for _, g := range snap.Edge().RemovedGuards {
 		for _, route := range g.Routes {
 			// An older leader, or an automatic rollback, changes services and leaves the record as it is.
-			hasHeir := slices.ContainsFunc(t, func(e *Entry) bool {
-				return e.Service == route.Heir || slices.Contains(e.Route.Upstream.Services, route.Heir)
+			hasWiderRoute := slices.ContainsFunc(t, func(e *Entry) bool {
+				return e.Service == route.WiderService || slices.Contains(e.Route.Upstream.Services, route.WiderService)
 			})
 			isBack := slices.ContainsFunc(t, func(e *Entry) bool {
 				return e.Route.Name == g.Service.Name+"/"+route.Router && e.Route.Rule == route.Rule
 			})
-			if hasHeir && !isBack {
+			if hasWiderRoute && !isBack {
 				closed = append(closed, newClosedEntry(snap, g, route))
 			}
 		}
@@ -34,24 +34,25 @@ func (t Table) listClosed(snap *store.Snapshot) (closed Table) {
 }
 
 func newClosedEntry(snap *store.Snapshot, g cluster.RemovedGuard, route cluster.ClosedRoute) *Entry {
-	guard := "another stack's service" // whose name the heir's operators may not know
-	if heir, exists := snap.ServiceByName(route.Heir); exists && heir.Spec.Labels[cluster.LabelStack] == g.Stack {
+	guard := "another stack's service" // whose name the wider route's operators may not know
+	wider, exists := snap.ServiceByName(route.WiderService)
+	if exists && wider.Spec.Labels[cluster.LabelStack] == g.Stack {
 		guard = "service " + g.Service.Name
 	}
 
 	rule, _ := httproute.ParseRule(route.Rule) // it has served
 	return &Entry{
 		Route: httproute.Route{
-			Name:    route.Heir + "/closed-" + route.Router,
+			Name:    route.WiderService + "/closed-" + route.Router,
 			Rule:    route.Rule,
 			HTTP:    true,
 			HTTPS:   true,
 			Blocked: true,
 		},
 		Router:  labels.Router{Priority: route.Priority, Hosts: rule.Hosts, Paths: rule.Paths},
-		Service: route.Heir,
+		Service: route.WiderService,
 		Problem: "responds with 503: " + guard + " guarded it, and was removed: deploy that again, or give " +
-			route.Heir + " a route for the path",
+			route.WiderService + " a route for the path",
 
 		NeedsNoCertificate: true,
 		IsClosed:           true,
