@@ -119,7 +119,7 @@ func describeEdgeNode(n *cluster.Node) cluster.EdgeNode {
 func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows []cluster.EdgeRoute) {
 	base := cluster.EdgeRoute{
 		Name:        e.Route.Name,
-		Rule:        e.Route.Rule,
+		Rule:        e.WrittenRule(),
 		Path:        cmp.Or(strings.Join(e.Router.Paths, ","), "/"),
 		Service:     cmp.Or(strings.Join(e.Route.Upstream.Services, ","), e.Service),
 		Port:        e.Route.Upstream.Port,

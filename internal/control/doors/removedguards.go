@@ -63,14 +63,22 @@ func (l *Doors) listUnguarded(g cluster.RemovedGuard) (closed []cluster.ClosedRo
 			})
 		}
 
-		if wider := filter(l.listWiderRoutes(r), knowsPath); len(wider) > 0 {
-			closed = append(closed, cluster.ClosedRoute{
-				Router:       r.Name,
-				Rule:         r.rule,
-				Priority:     r.priority,
-				WiderService: wider[0].Owner,
-			})
+		// A route that outranked the router never had its checks. One that rises later must not open what is closed.
+		wasClosed := slices.ContainsFunc(g.Routes, func(old cluster.ClosedRoute) bool { return old.Router == r.Name })
+		wider := filter(l.listWiderRoutes(r), func(d *Door) bool {
+			return knowsPath(d) && (wasClosed || r.compareRank(d.Router) >= 0)
+		})
+		if len(wider) == 0 {
+			continue
 		}
+
+		highest := slices.MaxFunc(wider, func(a, b *Door) int { return a.Router.compareRank(b.Router) })
+		closed = append(closed, cluster.ClosedRoute{
+			Router:       r.Name,
+			Rule:         r.rule,
+			Priority:     max(r.priority, highest.Router.priority),
+			WiderService: wider[0].Owner,
+		})
 	}
 	return closed
 }
@@ -90,8 +98,7 @@ func (l *Doors) listWiderRoutes(r *Router) (wider []*Door) {
 
 			met = append(met, filter(overOther, func(d *Door) bool { return protects(r, d.Router) })...)
 			wider = append(wider, filter(met, func(d *Door) bool {
-				isWider := d.Router.IsOnEdge && r.compareRank(d.Router) >= 0
-				return isWider && slices.ContainsFunc(new(comparison).listLost(old, d), keepsOut)
+				return d.Router.IsOnEdge && slices.ContainsFunc(new(comparison).listLost(old, d), keepsOut)
 			})...)
 		}
 	}

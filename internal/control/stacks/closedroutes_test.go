@@ -2,11 +2,14 @@ package stacks_test
 
 import (
 	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/edge/routes"
 )
 
 func TestARemovalLeavesAGuardedPathClosed(t *testing.T) {
@@ -44,6 +47,113 @@ func TestARemovalLeavesAGuardedPathClosed(t *testing.T) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
+	}
+}
+
+// findRouteTarget returns the service whose route gets a request such as "POST http://pay.test/a", or else a status.
+func (w *twoStacks) findRouteTarget(request string) string {
+	method, address, _ := strings.Cut(request, " ")
+	u, err := url.Parse(address)
+	w.want(err, "")
+
+	for _, e := range routes.Build(w.Replica()) {
+		rule, err := httproute.ParseRule(e.Route.Rule)
+		w.want(err, "")
+
+		hasScheme := map[string]bool{"http": e.Route.HTTP, "https": e.Route.HTTPS}[u.Scheme]
+		switch {
+		case !hasScheme || !rule.Match(&httproute.Request{Method: method, Host: u.Host, Path: u.Path}):
+		case e.Route.Blocked:
+			return "503"
+		default:
+			return e.Service
+		}
+	}
+	return "404"
+}
+
+func TestAClosedRouteYieldsOnlyToRoutesThatNameAnAddress(t *testing.T) {
+	const (
+		site     = "pay_web" + openSite
+		gate     = " .routers.g.middlewares=gate" + narrowGate
+		guard    = ";pay_admin" + gate + " .routers.g.rule="
+		remove   = ";rm pay_admin;"
+		twoPaths = guard + "Host(`pay.test`)&&(PathPrefix(`/admin`)||PathPrefix(`/api`))" + remove
+		twoHosts = guard + "Host(`o.test`)||Host(`pay.test`)&&PathPrefix(`/admin`)" + remove
+		ranked   = guard + "Host(`pay.test`)&&PathPrefix(`/api`) .routers.g.priority=100" + remove
+		api      = "pay_api .routers.a.rule=Host(`pay.test`)&&PathPrefix(`/api`)"
+		v2       = "pay_v2 .routers.v.rule=Host(`pay.test`)&&PathPrefix(`/api/v2`)"
+		pay      = "GET http://pay.test"
+	)
+
+	type targets = map[string]string
+	for name, c := range map[string]struct {
+		steps string
+		want  targets
+	}{
+		"one of two paths": {site + twoPaths + api,
+			targets{pay + "/api/x": "pay_api", pay + "/admin": "503", pay: "pay_web"}},
+		"which is removed again": {site + twoPaths + api + ";rm pay_api", targets{pay + "/api/x": "503"}},
+		"a host with a shorter name": {site + twoHosts + "ops_web .routers.o.rule=Host(`o.test`)",
+			targets{"GET http://o.test/": "ops_web", "GET http://o.test/admin": "ops_web", pay + "/admin": "503"}},
+		"a longer path": {site + ranked + v2, targets{pay + "/api/v2/x": "pay_v2", pay + "/api/v1": "503"}},
+		"only an exact path": {site + twoPaths + strings.Replace(api, "PathPrefix", "Path", 1),
+			targets{pay + "/api": "pay_api", pay + "/api/x": "503"}},
+		"only one scheme": {site + ranked + v2 + " .routers.v.tls=true",
+			targets{"GET https://pay.test/api/v2": "pay_v2", pay + "/api/v2": "503"}},
+		"the site redirects the other": {site + " .routers.s.tls=true .routers.h.rule=Host(`pay.test`)" +
+			" .routers.h.middlewares=up .middlewares.up.redirectscheme.scheme=https" +
+			strings.Replace(ranked, remove, " .routers.g.tls=true"+remove, 1) + v2 + " .routers.v.tls=true",
+			targets{pay + "/api/v2": "pay_web", "GET https://pay.test/api": "503"}},
+
+		"the site outranks the new route": {site + " .routers.s.priority=90" + ranked + v2,
+			targets{pay + "/api/v2": "503"}},
+		"the site names the guarded root": {site + guard + "Host(`pay.test`)&&(Path(`/`)||PathPrefix(`/admin`))" +
+			remove + v2, targets{pay + "/": "pay_web", pay + "/admin": "503"}},
+		"a wider route with a condition": {site + " .routers.p.rule=Host(`pay.test`)&&Method(`POST`)" + twoPaths + api,
+			targets{"POST http://pay.test/admin": "503"}},
+		"the site's priority is raised": {site + twoPaths + site + " .routers.s.priority=900",
+			targets{pay + "/admin": "503", pay + "/": "pay_web"}},
+		"a wider route is added": {site + twoPaths + "pay_new .routers.n.rule=Host(`pay.test`) .routers.n.priority=900",
+			targets{pay + "/admin": "503", pay + "/": "pay_new"}},
+		"the site has always outranked it": {site + " .routers.s.priority=900" + twoPaths + v2,
+			targets{pay + "/admin": "pay_web"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newEdgeSwarm(t)
+			for step := range strings.SplitSeq(c.steps, ";") {
+				w.want(w.takeStep(step), "")
+			}
+			for request, want := range c.want {
+				if got := w.findRouteTarget(request); got != want {
+					t.Errorf("%s: got %q, want %q", request, got, want)
+				}
+			}
+
+			web, _ := w.Replica().ServiceByName("pay_web")
+			if got := fmt.Sprint(control.EdgeWarnings(w.root, w.Replica(), web)); strings.Contains(got, "!(") {
+				t.Errorf("got the warnings %s, want no rules of other services", got)
+			}
+		})
+	}
+}
+
+func TestAClosedRouteDoesNotCallAnUnknownMiddlewareACheck(t *testing.T) {
+	w := newEdgeSwarm(t)
+	for _, step := range []string{
+		"pay_web" + openSite,
+		"pay_mw .middlewares.zip.compress=true",
+		"pay_api .routers.a.rule=Host(`pay.test`)&&PathPrefix(`/api`) .routers.a.middlewares=zip",
+		"rm pay_mw",
+		"rm pay_api",
+	} {
+		w.want(w.takeStep(step), "")
+	}
+
+	web, _ := w.Replica().ServiceByName("pay_web")
+	const want = "service pay_api may have guarded it"
+	if got := fmt.Sprint(control.EdgeWarnings(w.root, w.Replica(), web)); !strings.Contains(got, want) {
+		t.Errorf("got the warnings %s, want %q", got, want)
 	}
 }
 

@@ -1,7 +1,10 @@
 package routes
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -9,7 +12,10 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// listClosed returns an entry for each route of [cluster.Edge.RemovedGuards] that would fall to a route of t. Each
+// maxNamedAddresses bounds the hosts times the paths of a rule to which a closed route yields.
+const maxNamedAddresses = 64
+
+// listClosed returns the entries for each route of [cluster.Edge.RemovedGuards] that would fall to a route of t. Each
 // belongs to the service with that wider route.
 func (t Table) listClosed(snap *store.Snapshot) (closed Table) {
 	if snap.Edge() == nil {
@@ -26,7 +32,7 @@ func (t Table) listClosed(snap *store.Snapshot) (closed Table) {
 				return e.Route.Name == g.Service.Name+"/"+route.Router && e.Route.Rule == route.Rule
 			})
 			if hasWiderRoute && !isBack {
-				closed = append(closed, newClosedEntry(snap, g, route))
+				closed = append(closed, t.narrowClosed(newClosedEntry(snap, g, route))...)
 			}
 		}
 	}
@@ -40,6 +46,7 @@ func newClosedEntry(snap *store.Snapshot, g cluster.RemovedGuard, route cluster.
 		guard = "service " + g.Service.Name
 	}
 
+	// The message says "may", since a middleware that was removed first counts as a check, whatever it did.
 	rule, _ := httproute.ParseRule(route.Rule) // it has served
 	return &Entry{
 		Route: httproute.Route{
@@ -49,12 +56,132 @@ func newClosedEntry(snap *store.Snapshot, g cluster.RemovedGuard, route cluster.
 			HTTPS:   true,
 			Blocked: true,
 		},
-		Router:  labels.Router{Priority: route.Priority, Hosts: rule.Hosts, Paths: rule.Paths},
+		Router: labels.Router{
+			Rule:     route.Rule,
+			Priority: route.Priority,
+			Hosts:    rule.Hosts,
+			Paths:    rule.Paths,
+		},
 		Service: route.WiderService,
-		Problem: "responds with 503: " + guard + " guarded it, and was removed: deploy that again, or give " +
-			route.WiderService + " a route for the path",
+		Problem: "responds with 503: " + guard + " may have guarded it, and was removed: deploy that again, or " +
+			"give " + route.WiderService + " a route for the path",
 
 		NeedsNoCertificate: true,
 		IsClosed:           true,
 	}
+}
+
+// WrittenRule returns the rule for messages. The one that a closed route serves by may quote other stacks' rules.
+func (e *Entry) WrittenRule() string {
+	if e.IsClosed {
+		return e.Router.Rule
+	}
+	return e.Route.Rule
+}
+
+// parsedEntry is an entry with its rule.
+type parsedEntry struct {
+	*Entry
+	rule httproute.Rule
+}
+
+// narrowClosed returns a closed entry without the addresses that routes of t name themselves, or one for each scheme if
+// those differ. A lower priority would not do: a wider route may outrank such a route, or apply only to some methods.
+func (t Table) narrowClosed(closed *Entry) Table {
+	var live []parsedEntry
+	for _, e := range t {
+		if rule, err := httproute.ParseRule(e.Route.Rule); err == nil && e.Router.Priority <= closed.Router.Priority {
+			live = append(live, parsedEntry{e, rule})
+		}
+	}
+	slices.SortStableFunc(live, func(a, b parsedEntry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
+
+	// A request that is only sent to HTTPS meets the closed entry there.
+	redirects := func(m httproute.Middleware) bool { return m.RedirectScheme != nil }
+	plainRule := excludeNamed(closed.Route.Rule, live, func(r *httproute.Route) bool {
+		return r.HTTP && (r.HTTPS || !slices.ContainsFunc(r.Middlewares, redirects))
+	})
+	secureRule := excludeNamed(closed.Route.Rule, live, func(r *httproute.Route) bool { return r.HTTPS })
+
+	if plainRule != closed.Route.Rule || secureRule != closed.Route.Rule {
+		closed.Problem += "; routes that name a part of it still serve that part"
+	}
+
+	closed.Route.Rule = secureRule
+	if plainRule == secureRule {
+		return Table{closed}
+	}
+
+	plain := *closed
+	plain.Route.Name += "-http"
+	plain.Route.Rule, plain.Route.HTTPS, closed.Route.HTTP = plainRule, false, false
+	return Table{closed, &plain}
+}
+
+// excludeNamed returns a closed rule without the addresses that a live route names, unless another route would get
+// their requests. live is in order of precedence, and hasScheme selects the routes that serve the scheme in question.
+func excludeNamed(closedRule string, live []parsedEntry, hasScheme func(*httproute.Route) bool) string {
+	closed, err := httproute.ParseRule(closedRule)
+	if err != nil {
+		return closedRule
+	}
+
+	exceptions := ""
+	for _, e := range live {
+		var named []string
+		for _, address := range listNamedAddresses(e.rule) {
+			matcher := choosePathMatcher(closed, address)
+			if matcher == "" {
+				continue
+			}
+
+			first := slices.IndexFunc(live, func(other parsedEntry) bool {
+				return hasScheme(&other.Route) && other.rule.Match(&address)
+			})
+			if first < 0 || live[first].Entry == e.Entry {
+				named = append(named, fmt.Sprintf("Host(%#q) && %s(%#q)", address.Host, matcher, address.Path))
+			}
+		}
+		if len(named) > 0 {
+			exceptions += fmt.Sprintf(" && !((%s) && (%s))", strings.Join(named, " || "), e.Route.Rule)
+		}
+	}
+
+	narrowed := "(" + closedRule + ")" + exceptions
+	if _, err := httproute.ParseRule(narrowed); err != nil || exceptions == "" { // it may have become too long
+		return closedRule
+	}
+	return narrowed
+}
+
+// listNamedAddresses returns a request for each host and path that a rule names and matches.
+func listNamedAddresses(rule httproute.Rule) (named []httproute.Request) {
+	if len(rule.Hosts)*(len(rule.Paths)+1) > maxNamedAddresses {
+		return nil
+	}
+
+	for _, host := range rule.Hosts {
+		for _, path := range append([]string{"/"}, rule.Paths...) {
+			request := httproute.Request{Host: host, Path: path, Method: "GET"}
+			if strings.HasPrefix(path, "/") && rule.Match(&request) {
+				named = append(named, request)
+			}
+		}
+	}
+	return named
+}
+
+// choosePathMatcher returns the matcher for as much of an address as a closed rule covers, or "". A site that names its
+// root thus does not open /admin, although the closed rule has Path(`/`) too.
+func choosePathMatcher(closed httproute.Rule, address httproute.Request) string {
+	below := address
+	below.Path = strings.TrimRight(address.Path, "/") + "/-"
+
+	switch {
+	case closed.Match(&below):
+		return "PathPrefix"
+	case closed.Match(&address):
+		return "Path"
+	}
+	return ""
 }
