@@ -122,6 +122,11 @@ func (v FileVersion) HasRotatedOut(snap *store.Snapshot, earlier FileVersion) bo
 
 // checkRedeploy returns an error unless an update with these labels and content may supersede v, which has oldLabels.
 func (v FileVersion) checkRedeploy(snap *store.Snapshot, oldLabels, labels map[string]string, data []byte) error {
+	owner, deployer := oldLabels[cluster.LabelStack], labels[cluster.LabelStack]
+	if owner != "" && deployer != "" && owner != deployer && v.VersionOf == "" { // a removal may have kept it
+		return invalidArgument("%[1]s: %[2]s %[3]s has another value, from stack %[4]s: choose another name, or, "+
+			"if no data needs that value, delete it with 'shoal %[2]s rm %[3]s'", errOnlyLabels(), v.kind, v.name, owner)
+	}
 	if !isStackRedeploy(oldLabels, labels, v.Versioned) {
 		return errOnlyLabels()
 	}

@@ -139,7 +139,7 @@ func TestStackDeployCreatesConfigVersion(t *testing.T) {
 
 	err = c.UpdateConfig(t.Context(), first.ID, first.Version.Index,
 		configSpec("shop_page", "two", map[string]string{cluster.LabelStack: "other"}))
-	if !errdefs.IsInvalidArgument(err) {
+	if !errdefs.IsInvalidArgument(err) || !strings.Contains(err.Error(), "shoal config rm shop_page") {
 		t.Errorf("another stack's deploy: %v", err)
 	}
 

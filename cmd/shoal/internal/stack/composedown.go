@@ -79,13 +79,17 @@ func (p *project) runDown(cmd *cobra.Command) error {
 
 	exists, err := p.isDeployed(ctx)
 	var doomed []volume.OnNode
+	var kept []swarm.Secret
 	if err == nil && isSet(cmd.Flags(), "volumes") && !mayBePreview(ctx, p.cli, p.name) {
 		doomed, err = p.chooseVolumes(ctx)
+		if err == nil && !exists { // otherwise they go with the stack
+			kept, err = p.listKeptSecrets(ctx)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("%w\nNothing was removed", err)
 	}
-	if !exists && len(doomed) == 0 {
+	if !exists && len(doomed)+len(kept) == 0 {
 		fmt.Fprintf(p.cli.Err(), "Stack %s is not deployed.\n", p.name)
 		return nil
 	}
@@ -101,7 +105,8 @@ func (p *project) runDown(cmd *cobra.Command) error {
 
 	warnOfAdminSettings(ctx, p.cli, p.name, nil)
 	if !isSet(cmd.Flags(), "yes") {
-		if err := confirm(ctx, p.cli, wordRemoval(ctx, p.cli, p.name, doomed), "--yes"); err != nil {
+		question := describeKeptSecrets(kept) + wordRemoval(ctx, p.cli, p.name, doomed)
+		if err := confirm(ctx, p.cli, question, "--yes"); err != nil {
 			return err
 		}
 	}
@@ -110,7 +115,10 @@ func (p *project) runDown(cmd *cobra.Command) error {
 			return err
 		}
 	}
-	return p.deleteVolumes(ctx, doomed)
+	if err := p.deleteVolumes(ctx, doomed); err != nil {
+		return err // the data that is left may need its keys
+	}
+	return p.deleteSecrets(ctx, kept)
 }
 
 // isDeployed reports whether the stack has a service or a revision.

@@ -122,6 +122,31 @@ func (l lastCopies) keepSecrets(ctx context.Context, cli *dryrun.Cli) context.Co
 	return amend.WithHidden(ctx, ids)
 }
 
+// listKeptSecrets returns the secrets of the project's files that an earlier removal has left for the stack's data.
+func (p *project) listKeptSecrets(ctx context.Context) ([]swarm.Secret, error) {
+	files := p.readOutline(ctx).SecretFiles(p.name)
+	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
+	return slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return files[s.Spec.Name] == "" }), err
+}
+
+// describeKeptSecrets returns the lines that precede the question whether to delete them.
+func describeKeptSecrets(kept []swarm.Secret) (lines string) {
+	for _, s := range kept {
+		lines += "This deletes secret " + s.Spec.Name + ".\n"
+	}
+	return lines
+}
+
+func (p *project) deleteSecrets(ctx context.Context, kept []swarm.Secret) error {
+	for _, s := range kept {
+		fmt.Fprintln(p.cli.Out(), "Removing secret", s.Spec.Name)
+		if _, err := p.cli.Client().SecretRemove(ctx, s.ID, client.SecretRemoveOptions{}); err != nil {
+			return fmt.Errorf("secret %s: %w", s.Spec.Name, err)
+		}
+	}
+	return nil
+}
+
 // findLastCopies returns nothing unless needsKeys is true for a service of the latest revision.
 func (p *project) findLastCopies(ctx context.Context, needsKeys func(swarm.ServiceSpec) bool) (lastCopies, error) {
 	revisions, err := deployed.Revisions(ctx, p.cli.Client(), p.name)
