@@ -5,6 +5,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 
 	"shoal.dev/shoal/internal/lib/datafile"
 )
@@ -73,43 +74,67 @@ func (r ignoreRule) matches(name string, isFolder bool) bool {
 }
 
 // findIgnoredPart returns the first of a file's folders that the rules ignore, or else the file if they ignore that, or
-// "". No rule can bring back a file from an ignored folder.
-func findIgnoredPart(rules []ignoreRule, file string) string {
-	part := ""
+// "". It also returns the index of the rule. No rule can bring back a file from an ignored folder.
+func findIgnoredPart(rules []ignoreRule, file string) (part string, ruleIndex int) {
 	for name := range strings.SplitSeq(file, "/") {
 		part = path.Join(part, name)
-		for _, rule := range slices.Backward(rules) {
+		for i, rule := range slices.Backward(rules) {
 			if !rule.matches(part, part != file) {
 				continue
 			}
 			if !rule.isException {
-				return part
+				return part, i
 			}
 			break
 		}
 	}
-	return ""
+	return "", -1
+}
+
+// libraryExtensions name compiled code, which a program may load only because it is in a folder.
+var libraryExtensions = strings.Fields(".jar .war .so .dll")
+
+// ignoredKind stands for the files with one extension that one rule ignores.
+type ignoredKind struct {
+	ruleIndex int
+	extension string
 }
 
 // spareIgnoredFiles marks the files that have left the seed and that Git ignores. The user has told Git to forget them,
 // as with uploads that were committed by mistake, so a clone lacks them although nobody has deleted them.
 func (f *filler) spareIgnoredFiles(next map[string]string, note *datafile.SeedNote) {
 	rules := parseIgnoreRules(note.IgnoreFiles)
+	fromTop := func(name string) string { return path.Join(".", note.Path, strings.TrimPrefix(name, Subpath)) }
+	listTrackedKinds := sync.OnceValue(func() map[ignoredKind]bool {
+		kinds := map[ignoredKind]bool{}
+		for name := range next {
+			if ignored, ruleIndex := findIgnoredPart(rules, fromTop(name)); ignored == fromTop(name) {
+				kinds[ignoredKind{ruleIndex, path.Ext(name)}] = true
+			}
+		}
+		return kinds
+	})
+
 	for name, sum := range f.last.Sums {
 		if next[name] != "" || sum == sumOfFolder {
 			continue
 		}
 
-		file := path.Join(".", note.Path, strings.TrimPrefix(name, Subpath))
-		ignored := findIgnoredPart(rules, file)
+		file := fromTop(name)
+		ignored, ruleIndex := findIgnoredPart(rules, file)
 		if ignored == "" {
 			continue
 		}
 
-		// A folder such as vendor may be committed in spite of a rule, and its deleted code must not go on running.
+		// A folder such as vendor, or files such as *.jar, may be committed in spite of a rule, and deleted code must
+		// not go on running. But a committed logo.jpg says nothing of the uploads that *.jpg covers.
+		isCode := datafile.IsCode(name) || slices.Contains(libraryExtensions, path.Ext(name))
 		ignoredInVolume, isInSeed := strings.CutSuffix(name, strings.TrimPrefix(file, ignored))
 		isStillTracked := !isInSeed || next[ignoredInVolume] != ""
-		if !isStillTracked || !datafile.IsCode(name) {
+		if isCode && ignored == file {
+			isStillTracked = listTrackedKinds()[ignoredKind{ruleIndex, path.Ext(name)}]
+		}
+		if !isStillTracked || !isCode {
 			f.unvouched[name] = true
 		}
 	}

@@ -36,7 +36,7 @@ func TestIgnoreRulesMatchAsInGit(t *testing.T) {
 
 		got, rules := "", parseIgnoreRules(map[string]string{".": texts[0], "site": texts[1]})
 		for _, file := range files {
-			if findIgnoredPart(rules, file) != "" {
+			if part, _ := findIgnoredPart(rules, file); part != "" {
 				got += file + "\n"
 			}
 		}

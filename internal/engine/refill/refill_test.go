@@ -176,6 +176,15 @@ func TestHistories(t *testing.T) {
 			{"", "a=1 k.py=1 m/p=1 v/a.py=1 v/b.py=1 |", "a=1 k.py=1 m/p=1 v/a.py=1 v/b.py=1", "{[] [] []}"},
 			{"", "m/.keep=1 v/a.py=1 | =m/,v,k.py", "k.py=1 m/.keep=1 m/p=1 v/a.py=1", "{[] [] [m/p k.py]}"},
 		},
+		"or code of a kind that is committed in spite of a pattern": {
+			{"", "a.conf=1 b.conf=1 x-1.jar=1 |", "a.conf=1 b.conf=1 x-1.jar=1", "{[] [] []}"},
+			{"", "a.conf=1 x-2.jar=1 | =*.jar,*.conf", "a.conf=1 x-2.jar=1", "{[] [] []}"},
+		},
+		"which says nothing of uploads, or of another pattern": {
+			{"", "a.js=1 m/p.py=1 p.jpg=1 |", "a.js=1 m/p.py=1 p.jpg=1", "{[] [] []}"},
+			{"", "b.js=1 logo.jpg=1 m/.keep=1 | =*.jpg,m/*,a.js,b.js",
+				"a.js=1 b.js=1 logo.jpg=1 m/.keep=1 m/p.py=1 p.jpg=1", "{[] [] [p.jpg m/p.py a.js]}"},
+		},
 		"an import leaves what containers have written, until the folder has had that": {
 			{"", "a=1 z.py=1 | data", "a=1 z.py=1", "{[] [] []}"},
 			{"a=w b=w", "a=2 b=2 z.py=2 | data", "a=w b=w z.py=2", "{[] [] [a b]}"},
