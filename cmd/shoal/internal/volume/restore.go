@@ -211,16 +211,25 @@ func findBackup(
 		return none, err
 	}
 
-	query := url.Values{"volume": {v.Name}}
+	query, mayUseRecord := url.Values{"volume": {v.Name}}, o.at == "" && v.Backup.Place == place
 	switch group := listSavedTogether(v.ID, known); {
 	case o.id != "":
 		query = url.Values{"id": {strings.ToLower(o.id)}}
 	case len(group) > 1:
 		end, err = chooseSetEnd(ctx, dockerCLI, place, group, end)
-		if err != nil {
+		if err == nil {
+			break
+		}
+		if !mayUseRecord || v.Backup.ID == "" || ctx.Err() != nil {
 			return none, err
 		}
-	case o.at == "" && v.Backup.Place == place:
+
+		// A large repository may take too long to list, whereas one backup is quickly found by its ID.
+		fmt.Fprintf(dockerCLI.Err(), "WARNING: cannot compare the backups of the task's volumes: %s\n"+
+			"If they are of different moments, a database that spans them may not start. To choose one, use --id.\n",
+			daemon.Printable(err.Error()))
+		fallthrough
+	case mayUseRecord:
 		query.Set("id", v.Backup.ID)
 	}
 

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,9 +29,12 @@ func TestLostVolumesOfATaskComeBackFromOneMoment(t *testing.T) {
 	}
 	known[0].Backup = cluster.BackupState{Place: "far", ID: "d2", Saved: cluster.BackupOutcome{At: backups[2].At}}
 
+	var isSlow atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, shoalapi.PathVolumes) {
 			_ = json.NewEncoder(w).Encode(known)
+		} else if isSlow.Load() && r.URL.Query().Get("id") == "" {
+			http.Error(w, "deadline exceeded", http.StatusInternalServerError)
 		} else {
 			_ = json.NewEncoder(w).Encode(backups)
 		}
@@ -44,9 +48,9 @@ func TestLostVolumesOfATaskComeBackFromOneMoment(t *testing.T) {
 	defer api.Close()
 
 	for _, c := range []struct {
-		isLost   bool
-		id, want string
-	}{{true, "", "d1"}, {true, "d2", "d2"}, {false, "", "d2"}} {
+		isLost, isSlow bool
+		id, want       string
+	}{{true, false, "", "d1"}, {true, false, "d2", "d2"}, {false, false, "", "d2"}, {true, true, "", "d2"}} {
 		var out strings.Builder
 		cli, err := command.NewDockerCli(command.WithCombinedStreams(&out))
 		if err != nil {
@@ -54,9 +58,11 @@ func TestLostVolumesOfATaskComeBackFromOneMoment(t *testing.T) {
 		}
 
 		known[0].Lost = c.isLost
+		isSlow.Store(c.isSlow)
 		b, err := findBackup(t.Context(), cliWithAPI{cli, api}, "far", &known[0], restoreOptions{id: c.id})
 		isWarned := strings.Contains(out.String(), "newer backups of data")
-		if err != nil || b.ID != c.want || isWarned != (c.want == "d1") {
+		isUnsure := strings.Contains(out.String(), "cannot compare")
+		if err != nil || b.ID != c.want || isWarned != (c.want == "d1") || isUnsure != c.isSlow {
 			t.Errorf("%+v: got %q, %v with the output %q", c, b.ID, err, out.String())
 		}
 	}
