@@ -96,7 +96,7 @@ func (k *Kernel) WireGuardIdentity() (network.WireGuardIdentity, error) {
 		return self, err
 	}
 
-	return self, k.host.Do(func() error { return checkUDPPortFree(self.Port) })
+	return self, k.waitUDPPortFree(context.Background(), self.Port)
 }
 
 // RenewKey generates a new WireGuard key pair. The host and its peers switch to it when the desired state names it.
@@ -134,7 +134,8 @@ func checkUDPPortFree(port uint16) error {
 		port, cmp.Or(owner, "the kernel or a container"))
 }
 
-// waitUDPPortFree waits up to 300 ms for port, which stays bound for a moment after its process has been killed.
+// waitUDPPortFree waits up to 300 ms for port. It is bound for a moment while another caller tests it, and after its
+// process has been told to end.
 func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()

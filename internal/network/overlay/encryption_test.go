@@ -225,6 +225,24 @@ func TestEncrypted(t *testing.T) {
 	}
 }
 
+// The agent and doctor ask independently, and neither may take the other's test of the port for its owner.
+func TestConcurrentTestsFindThePortFree(t *testing.T) {
+	l, _, _ := newEncryptedLab(t, 1)
+
+	var wg sync.WaitGroup
+	for range 4 {
+		wg.Go(func() {
+			for range 200 {
+				if _, err := l.hosts[0].kernel.WireGuardIdentity(); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}
+
 // TestCannotEncrypt checks that a host without working WireGuard reports the reason, rejects containers on encrypted
 // networks, and keeps its other networks working.
 func TestCannotEncrypt(t *testing.T) {
