@@ -196,6 +196,7 @@ func (d diaryLab) checkKeyRotation() string {
 	d.shoal(1, "exec", "diary.1", "rm", "/data/dump")
 	d.run(d.on(1) + "volume restore --yes --from " + retired + " diary")
 	d.waitForDump(1)
+	d.run(d.on(1) + "volume backup diary") // the newest backup has the data that the restore has replaced
 
 	d.waitSaved(1)
 	d.run(d.on(1)+"backup status", "deleting a probe object was refused")
@@ -244,11 +245,11 @@ func TestKeyRotationWithoutItsRepository(t *testing.T) {
 
 	d.run("mv share away")
 	d.expect(1, d.on(1)+"swarm rotate-keys --yes", "own keys are replaced", "cannot create its successor",
-		"shoal backup update")
+		" backup update [--address ADDRESS] far")
 	if d.shoal(1, "swarm", "ca") == oldCA {
 		t.Error("the CA is the old one")
 	}
-	d.expect(1, d.on(1)+"backup status", "shoal backup update far")
+	d.expect(1, d.on(1)+"backup status", " backup update far")
 
 	d.run("mv away share; "+d.on(1)+"backup update far", "is new and empty")
 	d.waitSaved(1)

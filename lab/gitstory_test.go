@@ -16,7 +16,7 @@ import (
 
 const (
 	attemptsTable  = "[aria-label=Attempts]"
-	revisionsTable = "[aria-label=Revisions]"
+	revisionsTable = "[aria-label^=Revisions]"
 	firstEntry     = "Lovely herring"
 )
 
