@@ -66,7 +66,7 @@ func TestBreakIn(t *testing.T) {
 		_, err := d.tryShoal(4, "volume", "rm", "--force", "diary")
 		return err
 	})
-	d.run(restore, "The swarm is back, with 1 of 1 service up", "shoal swarm rotate-keys")
+	d.run(restore, "The swarm is back, with 1 of 1 service up", " swarm rotate-keys")
 	d.waitForDump(4)
 	d.run(d.on(4)+"swarm rotate-keys --yes", "These nodes get new keys", "own keys are replaced")
 }

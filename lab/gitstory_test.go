@@ -189,7 +189,7 @@ func (s *gitStory) rollBack() {
 	s.SeeIn(".changes", "cafe_web", "image")
 	s.look("roll back")
 
-	s.Press("Roll back")
+	s.Press("Allow this change to the data", "Roll back") // the stack is protected, and a migration stays
 	s.SeeIn(revisionsTable, "Revision 4 live")
 	s.pl.waitPage(cafeSite, "9 to 5")
 	s.pl.waitPage(cafeSite, firstEntry)
