@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
 )
@@ -77,7 +79,7 @@ func SaveSwarm(
 
 	made, err := r.writeSnapshot(ctx, save)
 	if errors.Is(err, errNoRepository) { // versions up to 0.3.0 did not make it with the place
-		if err := r.initialize(ctx); err != nil {
+		if err := r.initializeIfMissing(ctx); err != nil {
 			return "", err
 		}
 		made, err = r.writeSnapshot(ctx, save)
@@ -89,8 +91,7 @@ func SaveSwarm(
 	return made.ID, r.compareFile(ctx, made.ID, f.Name, content)
 }
 
-// prepareSwarm makes the repository for the records if there is none. Two writers that each made it at their first
-// backup could overwrite each other's keys.
+// prepareSwarm makes the repository for the records if there is none.
 func prepareSwarm(ctx context.Context, access cluster.BackupAccess) error {
 	chosen, err := chooseSwarmRepository(ctx, access)
 	if err != nil {
@@ -102,6 +103,23 @@ func prepareSwarm(ctx context.Context, access cluster.BackupAccess) error {
 		return err
 	}
 	defer r.Close()
+
+	return r.initializeIfMissing(ctx)
+}
+
+// initializing lets one caller at a time create a repository for the records, as a rule on the leader. restic has no
+// lock for it, and two runs leave a configuration that the other's key cannot read.
+var initializing = semaphore.NewWeighted(1)
+
+func (r *Repository) initializeIfMissing(ctx context.Context) error {
+	if err := r.probe(ctx); !errors.Is(err, errNoRepository) { // so a repository that hangs holds up no other
+		return err
+	}
+
+	if err := initializing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer initializing.Release(1)
 
 	if err := r.probe(ctx); !errors.Is(err, errNoRepository) {
 		return err

@@ -2,10 +2,13 @@ package restic
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -71,5 +74,25 @@ func TestOnlyTheLatestGenerationPrunes(t *testing.T) {
 	must(t, PruneSwarm(ctx, restored, "", keep))
 	if left, err := records.ListFiles(ctx); len(left) != 1 || time.Since(left[0].At) > day {
 		t.Errorf("got %v, %v; want the newer records alone", left, err)
+	}
+}
+
+// A leader keeps trying to save the records while `backup update` creates their repository.
+func TestTwoWritersCreateOneRepositoryForTheRecords(t *testing.T) {
+	requireRestic(t)
+	access := accessTo(t.TempDir(), "")
+	volumes, err := Open(access, "")
+	must(t, err)
+	defer volumes.Close()
+	must(t, volumes.initialize(t.Context()))
+
+	var writers errgroup.Group
+	writers.Go(func() error { return prepareSwarm(t.Context(), access) })
+	writers.Go(func() error { return prepareSwarm(t.Context(), access) })
+	must(t, writers.Wait())
+
+	keys, err := filepath.Glob(filepath.Join(access.Address, "*", "keys", "*"))
+	if err != nil || len(keys) != 1 {
+		t.Errorf("got the keys %v, %v; want one", keys, err)
 	}
 }
