@@ -71,6 +71,12 @@ var differences = []*difference{
 		shownBy: "container",
 	},
 	{
+		what:   "`mem_reservation`",
+		docker: "Is the kernel's soft limit",
+		shoal:  "Only affects placement",
+		lines:  `container \w+ app limit:memory\.(soft_limit_in_bytes|low): 33554432 => \d+`,
+	},
+	{
 		what:    "`pre_stop`",
 		docker:  "Is left out when a change replaces the container",
 		shoal:   "Runs then too",
