@@ -152,8 +152,14 @@ func (u *stackUser) checkWarningOfDowngrade(v verdict) {
 
 // hasExcuseForOutage reports whether a fault, bad code or a person's stop may have taken the site down in the step.
 func (u *stackUser) hasExcuseForOutage(v verdict) bool {
-	wasStopped := v.ran("compose stop", "compose kill", "compose down", "stack rm", "kill", "stop", "rm")
+	wasStopped := v.ran("compose stop", "compose kill", "compose down", "stack rm", "kill", "stop", "rm") ||
+		slices.ContainsFunc(v.clients, scalesToZero) // a deploy that is under way may have undone it by now
 	return v.hasFault || v.hasBadCode || v.wasBlocked || u.isBlocked() || u.isOutagePlanned() || wasStopped
+}
+
+func scalesToZero(in *invocation) bool {
+	isZero := func(arg string) bool { return strings.HasSuffix(arg, "=0") }
+	return in.is("service scale") && slices.ContainsFunc(in.args, isZero)
 }
 
 // checkRequests checks that no request has failed without a reason.
