@@ -29,6 +29,9 @@ type Submission struct {
 	// PlannedOn is the number of the stack's latest revision when the plan was made, or 0 if it had none. If there is
 	// another by now, the submission is refused as a conflict. nil accepts any.
 	PlannedOn *int `json:",omitempty"`
+	// PlannedRunning names the services that were not stopped when the deploy began. If one of them is stopped by now,
+	// and would be started, the submission is refused.
+	PlannedRunning []string `json:",omitempty"`
 	// Mark, if set, is that of the preview which the stack must be.
 	Mark string `json:",omitempty"`
 

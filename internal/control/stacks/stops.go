@@ -11,7 +11,32 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/text"
 )
+
+// checkNewStops refuses to start a service that a user has stopped since the deploy began, as during a long build or
+// while the plan waited for an answer. A database would start in the middle of its repair.
+func (s *submission) checkNewStops(snap *store.Snapshot) error {
+	var stopped []string
+	for _, service := range s.Services {
+		name := service.Spec.Name
+		live, exists := findInStack(snap, s.stack, name)
+		isNewStop := exists && cluster.IsStopped(&live.Spec) && slices.Contains(s.PlannedRunning, name)
+		if isNewStop && !cluster.IsStopped(&service.Spec) {
+			stopped = append(stopped, name)
+		}
+	}
+	if len(stopped) == 0 {
+		return nil
+	}
+
+	advice := "deploy again"
+	if s.Commit != nil {
+		advice = "run 'shoal stack sync " + s.stack + "'"
+	}
+	return refusal("another command has stopped %s meanwhile, so nothing was changed.\nTo end the stop, %s",
+		text.ListSome(stopped, 3), advice)
+}
 
 // postponeMigration stops a migration service that a change of variables would run in a stopped stack, where it would
 // fail for lack of its database. It then runs when the stack starts, as a hook does. live may be nil.

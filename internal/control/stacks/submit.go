@@ -243,6 +243,9 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if err := sub.checkNotRestoring(before); err != nil {
 		return err
 	}
+	if err := sub.checkNewStops(before); err != nil {
+		return err
+	}
 
 	if !d.m.IsFork() {
 		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })

@@ -50,6 +50,8 @@ type Deployment struct {
 	stack   *compose.Stack
 	state   shoalapi.Stack           // before the deploy
 	current map[string]swarm.Service // the stack's services at that time, by name
+	// plannedRunning is [shoalapi.Submission.PlannedRunning]. It stays as first read, also if the deploy plans again.
+	plannedRunning []string
 	// behavior is what the deploy's labels will turn on; see chooseReading.
 	behavior cluster.Behavior
 	// awaitsUpgrade means that the daemon knows submissions, and its swarm takes none yet.
@@ -233,8 +235,19 @@ func (d *Deployment) readSwarm(ctx context.Context) (err error) {
 	}
 
 	d.awaitsUpgrade = err == nil && !d.state.TakesSubmissions
+	isFirstRead := d.current == nil
 	d.current, err = deployed.Services(ctx, d.cli.Client(), d.opts.Stack)
+	if isFirstRead {
+		d.plannedRunning = listRunning(d.current)
+	}
 	return err
+}
+
+// listRunning returns the names of the services that are not stopped.
+func listRunning(services map[string]swarm.Service) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(services)), func(name string) bool {
+		return cluster.IsStopped(new(services[name].Spec))
+	})
 }
 
 // runSecretCommands gives the secrets that come from a command their content, and then cleans all.

@@ -61,10 +61,6 @@ func fillInUnmade(c *swarm.ContainerSpec) {
 
 // checkPlan submits the stack to a copy of the swarm, and shows the changes if the options call for that.
 func (d *Deployment) checkPlan(ctx context.Context) error {
-	if err := d.checkNewStops(ctx); err != nil {
-		return err
-	}
-
 	d.cli.NoteOnServices(d.notes)
 
 	mayAsk := d.opts.Ask != nil && d.behavior.IsComposeMode

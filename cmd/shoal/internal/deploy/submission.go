@@ -52,6 +52,9 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 	if d.preview.ID != "" { // the swarm makes its secrets
 		sub.Mark, sub.Secrets = d.preview.Mark, nil
 	}
+	if d.redeploy == nil { // a change of variables keeps every stop
+		sub.PlannedRunning = d.plannedRunning
+	}
 	if !d.cli.InDryRun() {
 		sub.PlannedOn = new(deployed.Latest(d.state).Number)
 	}
