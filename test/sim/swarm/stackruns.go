@@ -171,8 +171,10 @@ func (s Simulation) reportFailure(t *testing.T, h stackHistory, first finding, t
 		}
 	}
 
-	t.Errorf("%s\n\nThe rule %q is broken. Save this in cmd/shoal/testdata/histories to replay it:\n\n%s",
-		strings.Join(trace, "\n"), first.rule, strings.Replace(h.describe(failure), "\n=> ", "\n# => ", 1))
+	// The finding stands before and after the trace, since a log may be cut at either end.
+	t.Errorf("%s: %s\n\n%s\n\nThe rule %[1]q is broken. Save this in cmd/shoal/testdata/histories to replay it:\n\n%[4]s",
+		failure.rule, failure.message, strings.Join(trace, "\n"),
+		strings.Replace(h.describe(failure), "\n=> ", "\n# => ", 1))
 }
 
 // CheckSimultaneousDeploys has two clients deploy six services at once, again and again. One release must run each
