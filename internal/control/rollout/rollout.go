@@ -172,7 +172,7 @@ func (v *View) listDueMoves() (moves []Move) {
 
 		move := v.nextMove(c)
 		yielding := slices.DeleteFunc(slices.Clone(pruned), func(p Move) bool {
-			return !takesVolume(c, p.ServiceChange, v.specBefore(c)) &&
+			return !TakesVolume(v.specBefore(c), c.Spec, p.Before) &&
 				(move.To != cluster.ChangeMade || !competes(c.Spec, p.Before))
 		})
 		if len(yielding) > 0 {
@@ -336,7 +336,8 @@ func (v *View) findEarlierStep() string {
 // findFormerWriter describes a removed service that may still write to a volume which the change takes, or returns "".
 func (v *View) findFormerWriter(c *cluster.ServiceChange) string {
 	for _, other := range slices.Concat(v.rollout.Changes, v.rollout.Undo) {
-		if other.Spec == nil && other.Progress == cluster.ChangeMade && takesVolume(c, other, v.specBefore(c)) &&
+		isRemoved := other.Spec == nil && other.Progress == cluster.ChangeMade
+		if isRemoved && TakesVolume(v.specBefore(c), c.Spec, other.Before) &&
 			slices.ContainsFunc(slices.Collect(v.snap.TasksByService(other.ID)), v.snap.MayBeRunning) {
 			return "the end of " + other.Name
 		}

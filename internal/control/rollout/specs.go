@@ -57,14 +57,15 @@ func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
 	return out
 }
 
-// takesVolume reports whether a change makes its service, which had the spec old, write to a volume of a removed one.
-func takesVolume(c, removal *cluster.ServiceChange, old *swarm.ServiceSpec) bool {
+// TakesVolume reports whether a service that goes from old to spec begins to write to a volume of a removed one, which
+// must stop first. old is nil for a new service.
+func TakesVolume(old, spec, removed *swarm.ServiceSpec) bool {
 	writes := func(spec *swarm.ServiceSpec, volume string) bool {
 		return slices.Contains(slices.Collect(maps.Values(template.WrittenVolumes(spec))), volume)
 	}
 
-	for _, volume := range template.WrittenVolumes(removal.Before) {
-		if writes(c.Spec, volume) && !writes(old, volume) {
+	for _, volume := range template.WrittenVolumes(removed) {
+		if writes(spec, volume) && !writes(old, volume) {
 			return true
 		}
 	}

@@ -223,7 +223,7 @@ func (v *View) isSoundReaderOfNewData(c *cluster.ServiceChange) bool {
 
 // isInTheWay reports whether a changed service, which must exist, has taken a volume or a port of a pruned service.
 func (v *View) isInTheWay(c, pruned *cluster.ServiceChange) bool {
-	return takesVolume(c, pruned, c.Before) || competes(&v.services[c.Name].Spec, pruned.Before)
+	return TakesVolume(c.Before, c.Spec, pruned.Before) || competes(&v.services[c.Name].Spec, pruned.Before)
 }
 
 // judgeHeirs returns the verdicts that keep services on the volumes of pruned ones, as when a database is renamed and
@@ -236,7 +236,7 @@ func (v *View) judgeHeirs(changes, pruned []*cluster.ServiceChange) map[*cluster
 		}
 
 		for _, p := range pruned {
-			if !takesVolume(c, p, c.Before) {
+			if !TakesVolume(c.Before, c.Spec, p.Before) {
 				continue
 			}
 			if verdict := v.judgeData(c, p.Before); verdict.KeepsNewProgram {

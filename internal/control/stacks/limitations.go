@@ -74,6 +74,9 @@ var (
 	causeMovedNetwork = cause{"moved-network",
 		"This release takes %s off the networks that the old tasks of other services use.",
 		"Add the new network in one release, and remove the old network in the next."}
+	causeMovedVolume = cause{"moved-volume",
+		"This release removes %s before its callers are updated, since another service takes over the volume.",
+		"Keep the service's name, and give it the new name as a network alias."}
 	causeEarlyFiles = cause{"early-files",
 		"A migration shares a seeded volume with %s, where new files arrive before it has run.",
 		"Add :ro to all mounts of that folder, and keep its data in a named volume."}
@@ -167,6 +170,7 @@ func findLimitations(before, after *store.Snapshot, stack string) []shoalapi.Lim
 		v.checkRollback(s)
 		v.checkSharedFiles(s, awaited)
 	}
+	v.checkEarlyRemovals()
 	v.checkData(specs)
 
 	for i, c := range v.causes {

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/dataverdict"
+	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -111,6 +112,28 @@ func (v *survey) leavesCallers(s *cluster.Service) bool {
 		return !slices.Contains(movedFirst, caller.Spec.Name) &&
 			slices.ContainsFunc(slices.Collect(v.before.TasksByService(oldCaller.ID)), isRunning)
 	})
+}
+
+// checkEarlyRemovals finds the listening services that a release removes to free their volumes, as when a database is
+// renamed. No call waits for a name that is gone.
+func (v *survey) checkEarlyRemovals() {
+	for _, removed := range v.before.StackServices(v.stack) {
+		if _, stays := findInStack(v.after, v.stack, removed.Spec.Name); stays || !v.hasListened(removed) {
+			continue
+		}
+
+		takesVolume := func(s *cluster.Service) bool {
+			var old *swarm.ServiceSpec
+			if known, exists := findInStack(v.before, v.stack, s.Spec.Name); exists {
+				old = &known.Spec
+			}
+			return rollout.TakesVolume(old, &s.Spec, &removed.Spec)
+		}
+		hasCaller := slices.ContainsFunc(v.servers, func(s *cluster.Service) bool { return !takesVolume(s) })
+		if hasCaller && slices.ContainsFunc(v.servers, takesVolume) {
+			v.add(causeMovedVolume, removed.Spec.Name, zeroDowntime)
+		}
+	}
 }
 
 func shareNetwork(a, b *cluster.Service) bool {

@@ -175,7 +175,8 @@ func (u *stackUser) checkRequests(v verdict) {
 	}
 
 	u.memory.hasBeenHarmed = true
-	if !u.app.has(swarmFile) { // which keeps Docker's behavior, without waiting
+	hasAnnouncedOutage := strings.Contains(v.output, "another service takes over the volume")
+	if !u.app.has(swarmFile) && !hasAnnouncedOutage { // a Swarm file keeps Docker's behavior, without waiting
 		u.reportf(ruleRequests, "%d requests have failed, the first with status %d", len(refusals), refusals[0].Code)
 	}
 }
