@@ -19,15 +19,24 @@ const (
 	labelNodeID      = "com.docker.swarm.node.id"
 )
 
-// warnOfReplacement makes `stop` say beforehand that a replica does not stay stopped, as it would under Compose. Its
-// user may be about to copy the files of a database.
+// warnOfReplacement makes `stop` say that a replica does not stay stopped, as it would under Compose. Its user may be
+// about to copy the files of a database.
 func (c *Cli) warnOfReplacement(stop *cobra.Command) {
 	run := stop.RunE
 	stop.RunE = func(cmd *cobra.Command, args []string) error {
-		for _, name := range args {
-			warn(c, c.findReplacement(cmd.Context(), name))
+		warnings := make([][]string, len(args))
+		for i, name := range args {
+			warnings[i] = c.findReplacement(cmd.Context(), name)
 		}
-		return run(cmd, args)
+
+		err := run(cmd, args)
+		for i, name := range args {
+			// A replica that still runs was not stopped, and the daemon's refusal has the same advice.
+			if err == nil || len(c.findReplacement(cmd.Context(), name)) == 0 {
+				warn(c, warnings[i])
+			}
+		}
+		return err
 	}
 }
 
