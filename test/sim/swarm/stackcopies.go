@@ -25,8 +25,7 @@ var (
 
 // noteCheckpoints notes the checkpoints that are announced and ended, and checks that a release speaks of its own.
 func (u *stackUser) noteCheckpoints(v verdict) {
-	// The guide says that only names select them after a stack's removal, and that a node deletes them when its disk
-	// runs short.
+	// After a stack's removal, only their names select its checkpoints. A node deletes them when its disk runs short.
 	isShort := u.world.hosts[0].diskUsed.Load() >= 80
 	isRemoved := v.after.latest.ID == "" || (v.ran("stack rm", "compose down") && !v.after.live.hasService("web"))
 	if isRemoved || v.mayDeleteData || isShort || endsCheckpoint.MatchString(v.output) {
