@@ -30,10 +30,11 @@ func (m *Manager) trackGuards(tx *store.Tx) error {
 		return nil
 	}
 
+	var networks []string
 	guards := edge.RemovedGuards
 	if old, _ := events[i].Old.(*cluster.Service); events[i].New == nil && !m.isDeploy {
 		if g, isGuard := doors.DescribeGuard(&old.Spec); isGuard {
-			guards = append(slices.Clone(guards), g)
+			guards, networks = append(slices.Clone(guards), g), cluster.SwarmNetworkIDs(&old.Spec.TaskTemplate)
 		}
 	}
 	if len(guards) == 0 {
@@ -47,7 +48,7 @@ func (m *Manager) trackGuards(tx *store.Tx) error {
 		}
 	}
 
-	guards = doors.KeepClosed(guards, specs, readFileMiddlewares(tx.Snapshot))
+	guards = doors.KeepClosed(guards, networks, specs, readFileMiddlewares(tx.Snapshot))
 	if reflect.DeepEqual(guards, edge.RemovedGuards) {
 		return nil
 	}

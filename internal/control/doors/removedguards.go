@@ -21,12 +21,14 @@ func DescribeGuard(spec *swarm.ServiceSpec) (g cluster.RemovedGuard, isGuard boo
 }
 
 // KeepClosed returns those of the removed services that still have routes to keep closed, with these routes. specs
-// holds all services of the swarm, and file the middlewares of the edge's Traefik config.
+// holds all services of the swarm, and file the middlewares of the edge's Traefik config. networks holds the IDs of
+// the networks of the service that is being removed, if there is one.
 //
-// A route stays closed while its requests would reach the same program through a wider route that lacks one of its
+// A route stays closed while its requests may reach what it has guarded through a wider route that lacks one of its
 // checks. A router that names the address itself shows what the user wants there.
 func KeepClosed(
 	guards []cluster.RemovedGuard,
+	networks []string,
 	specs map[string]swarm.ServiceSpec,
 	file map[string]*httproute.Middleware,
 ) (kept []cluster.RemovedGuard) {
@@ -35,7 +37,7 @@ func KeepClosed(
 	now := live.list(slices.Sorted(maps.Keys(specs)))
 
 	for _, g := range guards {
-		g.Routes = now.listUnguarded(g)
+		g.Routes = now.listUnguarded(g, networks)
 		if len(g.Routes) > 0 {
 			kept = append(kept, g)
 		}
@@ -44,7 +46,7 @@ func KeepClosed(
 }
 
 // listUnguarded returns the routers of a removed service that [KeepClosed] keeps closed.
-func (l *Doors) listUnguarded(g cluster.RemovedGuard) (closed []cluster.ClosedRoute) {
+func (l *Doors) listUnguarded(g cluster.RemovedGuard, networks []string) (closed []cluster.ClosedRoute) {
 	const removed = " removed" // no service can have this name, whereas the old one may be in use again
 
 	spec := specOf(g.Service)
@@ -54,8 +56,15 @@ func (l *Doors) listUnguarded(g cluster.RemovedGuard) (closed []cluster.ClosedRo
 	then := l.labels.join(readRoutes(nil, map[string]swarm.ServiceSpec{removed: *spec}))
 	then.file = l.labels.file
 
+	isNeighbor := func(name string) bool {
+		other, isNew := l.specs[name], len(g.Routes) == 0
+		isAttached := func(id string) bool { return cluster.UsesNetwork(&other.TaskTemplate, id) }
+		isInStack := g.Stack != "" && other.Labels[cluster.LabelStack] == g.Stack
+		return isInStack || (isNew && slices.ContainsFunc(networks, isAttached))
+	}
+
 	for _, r := range then.listRouters(removed) {
-		// Another program knows nothing of the path that falls to it.
+		wasClosed := slices.ContainsFunc(g.Routes, func(old cluster.ClosedRoute) bool { return old.Router == r.Name })
 		knowsPath := func(d *Door) bool {
 			wasWider := func(old cluster.ClosedRoute) bool { return old.WiderService == d.Owner }
 			return slices.ContainsFunc(g.Routes, wasWider) || slices.ContainsFunc(d.Services, func(name string) bool {
@@ -63,10 +72,21 @@ func (l *Doors) listUnguarded(g cluster.RemovedGuard) (closed []cluster.ClosedRo
 			})
 		}
 
+		// Either program may be a proxy: a login server in front of the site, or nginx in front of the guarded
+		// backend. A page for unknown hosts is not, or it would keep every removed site closed.
+		mayShareBackend := func(d *Door) bool {
+			host := d.examples[0].Host
+			if host != anyHost && !d.Router.namesHost(host) {
+				return false
+			}
+
+			backendStays := slices.ContainsFunc(r.whole.Services, func(name string) bool { return name != removed })
+			return wasClosed || backendStays || slices.ContainsFunc(d.Services, isNeighbor)
+		}
+
 		// A route that outranked the router never had its checks. One that rises later must not open what is closed.
-		wasClosed := slices.ContainsFunc(g.Routes, func(old cluster.ClosedRoute) bool { return old.Router == r.Name })
 		wider := filter(l.listWiderRoutes(r), func(d *Door) bool {
-			return knowsPath(d) && (wasClosed || r.compareRank(d.Router) >= 0)
+			return (knowsPath(d) || mayShareBackend(d)) && (wasClosed || r.compareRank(d.Router) >= 0)
 		})
 		if len(wider) == 0 {
 			continue

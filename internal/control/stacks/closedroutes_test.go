@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/network"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/control"
@@ -40,6 +42,40 @@ func TestARemovalLeavesAGuardedPathClosed(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w := newEdgeSwarm(t)
+			for step := range strings.SplitSeq(c.steps, "|") {
+				w.want(w.takeStep(step), "")
+			}
+			if got := w.listRouteTargets("/admin"); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestARemovalClosesAPathThatAnotherProgramMayPassOn(t *testing.T) {
+	const (
+		guard    = " .routers.g.rule=Host(`pay.test`)&&PathPrefix(`/admin`) .routers.g.middlewares=gate" + narrowGate
+		site     = " image=nginx .routers.s.rule=Host(`pay.test`)"
+		catchAll = " image=nginx .routers.s.rule=PathPrefix(`/`)"
+		backend  = "pay_app" + balancer
+	)
+
+	for _, c := range []struct{ name, steps, want string }{
+		{"the guard was a proxy", "pay_web" + site + "|pay_gate" + guard + "|rm pay_gate", "503"},
+		{"one of another stack", "pay_web network" + site + "|sso_gate network" + guard + "|rm sso_gate", "503"},
+		{"the site is a proxy", backend + "|pay_web" + site + "|sso_gate" + guardsPath + "|rm sso_gate", "503"},
+		{"the site is renamed", "pay_web network" + site + "|sso_gate network" + guard + "|rm sso_gate|pay_new" + site +
+			"|rm pay_web", "503"},
+
+		{"the site takes the path", "pay_web" + site + "|pay_gate" + guard + "|rm pay_gate|pay_web" + site +
+			" shoal.http=pay.test/admin", "pay_web"},
+		{"a tool that is apart from the site", "pay_web" + site + "|ops_tool network" + guard + "|rm ops_tool", ""},
+		{"a page for unknown hosts", "ops_page network" + catchAll + "|pay_web network" + guard + "|rm pay_web", ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newEdgeSwarm(t)
+			shared := network.CreateRequest{Name: "shared", Driver: "overlay"}
+			w.want(errorOf(w.Control.CreateNetwork(w.root, shared)), "")
 			for step := range strings.SplitSeq(c.steps, "|") {
 				w.want(w.takeStep(step), "")
 			}
