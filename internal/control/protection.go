@@ -4,13 +4,17 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // IsProtected reports whether the named stack is protected.
@@ -148,7 +152,10 @@ func checkProtection(ctx context.Context, snap *store.Snapshot, e store.Event) e
 	}
 
 	if removed, isService := e.Old.(*cluster.Service); isService && e.New == nil {
-		return checkRemovalForNeighbors(ctx, snap, removed)
+		if err := checkRemovalForNeighbors(ctx, snap, removed); err != nil {
+			return err
+		}
+		return checkRemovalOfBalancer(ctx, snap, removed)
 	}
 
 	switch record := e.New.(type) {
@@ -175,6 +182,56 @@ func checkRemovalForNeighbors(ctx context.Context, snap *store.Snapshot, removed
 		judged = append(judged, rules.Judge(loss))
 	}
 	return rules.Refusal(stack, judged, "If you mean it, remove the route from the Compose file, and deploy it with")
+}
+
+// checkRemovalOfBalancer refuses to remove a service if a router of its stack would then get the load balancer of a
+// protected stack instead, without that stack's checks.
+func checkRemovalOfBalancer(ctx context.Context, snap *store.Snapshot, removed *cluster.Service) error {
+	stack := removed.Spec.Labels[cluster.LabelStack]
+	users := listBalancerUsers(snap, removed)
+	if len(users) == 0 {
+		return nil
+	}
+
+	had := StackSpecs(snap, stack)
+	had[removed.Spec.Name] = removed.Spec
+	before := losses.Derive(losses.Stack{Specs: had})
+	after := losses.Derive(DescribeStack(ctx, snap, stack, StackSpecs(snap, stack)))
+
+	var rules losses.Rules
+	var judged []shoalapi.Loss
+	for _, loss := range losses.CompareForNeighbors(before, after) {
+		loss.Kind = "" // a removal has no --allow
+		loss.Advice = "first remove " + text.List(users) + ", or the routers there that use the load balancer of " +
+			removed.Spec.Name
+		judged = append(judged, rules.Judge(loss))
+	}
+	return rules.Refusal(stack, judged, "")
+}
+
+// listBalancerUsers names the services of a removed service's stack whose routers name one of its load balancers, and
+// which the edge still serves.
+func listBalancerUsers(snap *store.Snapshot, removed *cluster.Service) (users []string) {
+	stack := removed.Spec.Labels[cluster.LabelStack]
+	gone, _ := labels.Claimed(removed.Spec.Labels)
+	if stack == "" || len(gone.Services) == 0 || snap.Edge() == nil {
+		return nil
+	}
+
+	blocked := sync.OnceValue(func() routes.Table { return routes.ListBlocked(snap, stack) })
+	for _, s := range snap.StackServices(stack) {
+		defs, _ := labels.Claimed(s.Spec.Labels)
+		for name, r := range defs.Routers {
+			isRouter := func(e *routes.Entry) bool { return e.Route.Name == s.Spec.Name+"/"+name }
+			if gone.Services[r.Service] != nil && s.WantsEdge() && !slices.ContainsFunc(blocked(), isRouter) {
+				users = append(users, s.Spec.Name)
+				break
+			}
+		}
+	}
+
+	slices.Sort(users)
+	return users
 }
 
 // checkServiceLosses checks the creation of a service, for which old is nil, or its update.

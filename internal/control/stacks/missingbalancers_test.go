@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/edge/routes"
@@ -82,5 +84,25 @@ func TestARouterWaitsForTheLoadBalancerOfItsFiles(t *testing.T) {
 	w.want(errorOf(w.SubmitStack(w.root, "stg", stackOf(web))), "")
 	if got := w.listRouteTargets("stg.test"); got != "wiki_app" {
 		t.Errorf("with files that borrow it: got %q, want wiki_app", got)
+	}
+}
+
+func TestAProtectedLenderLetsADeployedCopyBeRemoved(t *testing.T) {
+	w := newEdgeSwarm(t)
+	w.want(w.takeStep("pay_app"+balancer), "")
+	w.want(w.takeStep("pay_web .routers.r.service=app"+usesGate+narrowGate), "")
+	w.put(store.Create(&cluster.Stack{ID: "pay", IsProtected: true}))
+
+	web := shoalapi.SubmittedService{
+		Spec: w.specWith("stg_web", router("o", "rule", "Host(`stg.test`)"), router("o", "service", "app")),
+	}
+	app := shoalapi.SubmittedService{
+		Spec: w.specWith("stg_app", label("traefik.http.services.app.loadbalancer.server.port", "80")),
+	}
+	w.want(errorOf(w.SubmitStack(w.root, "stg", stackOf(app, web))), "")
+
+	w.want(w.takeStep("rm stg_app"), "")
+	if got := w.listRouteTargets("stg.test"); got != "503" {
+		t.Errorf("got %q, want 503", got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // takeStep makes a request: "rm SERVICE", or a service's name and its labels. A leading dot stands for traefik.http,
-// and the word port publishes one.
+// the word port publishes one, network joins the network "shared", and image=NAME sets the image.
 func (w *twoStacks) takeStep(step string) error {
 	words := strings.Fields(strings.ReplaceAll(step, " .", " traefik.http."))
 	if words[0] == "rm" {
@@ -21,9 +21,14 @@ func (w *twoStacks) takeStep(step string) error {
 
 	var settings []string
 	for _, word := range words[1:] {
-		if key, value, isLabel := strings.Cut(word, "="); isLabel {
+		switch key, value, isLabel := strings.Cut(word, "="); {
+		case key == "image":
+			settings = append(settings, onContainer(fmt.Sprintf(`"Image":%q`, value)))
+		case key == "network":
+			settings = append(settings, onTask(`"Networks":[{"Target":"shared"}]`))
+		case isLabel:
 			settings = append(settings, label(key, value))
-		} else {
+		default:
 			settings = append(settings, hostPort(8610))
 		}
 	}
@@ -49,6 +54,10 @@ func TestNamesThatStacksShare(t *testing.T) {
 		hidden  = "pay_web shoal.edge=false .routers.r.rule=Host(`pay.test`)"
 		front   = " .routers.r.rule=Host(`stg.test`) .routers.r.service=app"
 		opens   = "keeps out could reach"
+
+		production = "pay_app" + balancer + "|pay_web" + usesGate + narrowGate + " .routers.r.service=app"
+		renamed    = "|stg_web .routers.o.rule=Host(`stg.test`) .routers.o.service=app"
+		staging    = production + "|stg_app" + balancer + renamed
 	)
 
 	for _, c := range []struct{ name, steps, refusal string }{
@@ -60,6 +69,8 @@ func TestNamesThatStacksShare(t *testing.T) {
 		{"a neighbor fills a gap", own + "|pay_web" + usesGate + "|wiki_web" + wideGate, opens},
 		{"a neighbor loses its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
 			" .routers.r.service=app|stg_app" + balancer + "|stg_gate" + front + "|stg_app", opens},
+		{"a copy with a renamed router appears", production + renamed, opens},
+		{"its load balancer is removed", staging + "|rm stg_app", "first remove stg_web"},
 		{"a hidden site appears", hidden + "|pay_web .routers.r.rule=Host(`pay.test`)", "shoal.edge=false"},
 		{"the same after a removal", hidden + "|rm pay_web|pay_web shoal.http=pay.test", "shoal.edge=false"},
 		{"a port around a neighbor's guard", guarded + "|pay_web port" + openSite, opens},
@@ -68,6 +79,9 @@ func TestNamesThatStacksShare(t *testing.T) {
 
 		{"a copy's router comes before its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
 			" .routers.r.service=app|stg_web" + front, ""},
+		{"a copy's router goes before its load balancer", staging + "|rm stg_web|rm stg_app", ""},
+		{"a copy's router has the check", staging + " .routers.o.middlewares=gate" + narrowGate + "|rm stg_app", ""},
+		{"the edge blocks a copy's router", production + "|stg_app" + balancer + "|stg_web" + front + "|rm stg_app", ""},
 		{"a port that moves with its list", "big_db port shoal.publish.from=10.0.0.7|rm big_db|" +
 			"pay_db port shoal.publish.from=10.0.0.7", ""},
 		{"a definition moves to a lender", own + "|infra_mw" + narrowGate + "|pay_web" + usesGate, ""},
