@@ -55,7 +55,7 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 
 		had := readFileMiddlewares(tx.Snapshot)
 		putEdge(tx, spec)
-		if err := checkFileMiddlewares(ctx, tx.Snapshot, had); err != nil {
+		if _, err := checkFileMiddlewares(ctx, tx.Snapshot, had); err != nil {
 			return err
 		}
 

@@ -264,7 +264,9 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 			if err != nil || m.isDeploy { // a deploy is checked as a whole, with what its user allows
 				return err
 			}
-			return checkFileMiddlewares(ctx, tx.Snapshot, had)
+
+			_, err = checkFileMiddlewares(ctx, tx.Snapshot, had)
+			return err
 		}
 
 		n := old.Clone().(*cluster.Config)

@@ -41,18 +41,25 @@ func compareFileMiddlewares(
 	return losses.CompareTraefikConfigs(services, had, has)
 }
 
-// checkFileMiddlewares refuses a request that widens a middleware of the edge's Traefik config for a protected stack.
-// snap includes the request, and had holds the middlewares without it.
-func checkFileMiddlewares(ctx context.Context, snap *store.Snapshot, had map[string]*httproute.Middleware) error {
+// checkFileMiddlewares refuses a request that widens a middleware of the edge's Traefik config for a protected stack,
+// unless it allows that kind of loss. Otherwise it returns what opens. snap includes the request, and had holds the
+// middlewares without it.
+func checkFileMiddlewares(
+	ctx context.Context,
+	snap *store.Snapshot,
+	had map[string]*httproute.Middleware,
+	allow ...string,
+) (warnings []string, err error) {
 	if roles.Require(ctx, roles.Administer, "") != nil {
-		return nil // the fence refuses the request, and tells nothing of other stacks
+		return nil, nil // the fence refuses the request, and tells nothing of other stacks
 	}
 
-	var rules losses.Rules
+	rules := losses.Rules{Allow: allow}
 	var judged []shoalapi.Loss
 	for _, loss := range compareFileMiddlewares(ctx, snap, had, readFileMiddlewares(snap)) {
-		loss.Kind = "" // a single request has no --allow
-		judged = append(judged, rules.Judge(loss))
+		verdict := rules.Judge(loss)
+		verdict.Kind = "" // not every request has --allow, and the advice names the one that does
+		judged, warnings = append(judged, verdict), append(warnings, loss.Text)
 	}
-	return rules.Refusal("", judged, "")
+	return warnings, rules.Refusal("", judged, "")
 }

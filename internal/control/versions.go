@@ -144,8 +144,14 @@ func findSecretToChange(ctx context.Context, snap *store.Snapshot, ref string) (
 	return s, err
 }
 
-// RotateConfig creates a new version of a config and updates its services, as [Control.RotateSecret] does.
-func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*shoalapi.Rotation, error) {
+// RotateConfig creates a new version of a config and updates its services, as [Control.RotateSecret] does. allow is
+// [shoalapi.RotateRequest.Allow].
+func (c *Control) RotateConfig(
+	ctx context.Context,
+	ref string,
+	data []byte,
+	allow ...string,
+) (*shoalapi.Rotation, error) {
 	return c.runRotation(ctx, func(tx *store.Tx, id string) (*shoalapi.Rotation, error) {
 		old, err := findTarget(ctx, tx.Snapshot, "config", ref, configName)
 		if err != nil {
@@ -164,15 +170,22 @@ func (c *Control) RotateConfig(ctx context.Context, ref string, data []byte) (*s
 
 		spec := old.Clone().(*cluster.Config).Spec
 		spec.Data = data
+		had := readFileMiddlewares(tx.Snapshot)
 		if err := createConfigVersion(ctx, tx, old, spec, id, cluster.MadeByRotate); err != nil {
+			return nil, err
+		}
+
+		warnings, err := checkFileMiddlewares(ctx, tx.Snapshot, had, allow...)
+		if err != nil {
 			return nil, err
 		}
 
 		next, _ := store.Get[*cluster.Config](tx.Snapshot, id)
 		return &shoalapi.Rotation{
-			ID:      id,
-			Version: next.Number,
-			Updated: true,
+			ID:       id,
+			Version:  next.Number,
+			Updated:  true,
+			Warnings: warnings,
 			Services: updateReferences(tx, id, func(cs *swarm.ContainerSpec) (ids []*string) {
 				for _, r := range cs.Configs {
 					if r.ConfigName == spec.Name {

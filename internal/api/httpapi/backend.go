@@ -150,7 +150,7 @@ type Configs interface {
 	CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (id string, err error)
 	UpdateConfig(ctx context.Context, id string, version uint64, spec swarm.ConfigSpec) error
 	RemoveConfig(ctx context.Context, idOrName string) error
-	RotateConfig(ctx context.Context, idOrName string, data []byte) (*shoalapi.Rotation, error)
+	RotateConfig(ctx context.Context, idOrName string, data []byte, allow ...string) (*shoalapi.Rotation, error)
 	ConfigVersions(ctx context.Context, idOrName string) ([]shoalapi.FileVersion, error)
 }
 

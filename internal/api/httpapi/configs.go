@@ -91,7 +91,7 @@ func (a *api) rotateConfig(c *call) error {
 		return err
 	}
 
-	out, err := a.Control.RotateConfig(c.Context(), c.pathParam, r.Data)
+	out, err := a.Control.RotateConfig(c.Context(), c.pathParam, r.Data, r.Allow...)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,11 @@ import "github.com/moby/moby/api/types/swarm"
 
 // RotateRequest is the body of [PathSecretRotate] and [PathConfigRotate]. Data is base64 in JSON. Without Data,
 // the path must name an earlier version, whose content the new version gets.
-type RotateRequest struct{ Data []byte }
+type RotateRequest struct {
+	Data []byte
+	// Allow with "restrictions" lets the edge's Traefik config admit more visitors to a protected stack.
+	Allow []string `json:",omitempty"`
+}
 
 // Rotation is the result of rotating a secret or config.
 type Rotation struct {
@@ -15,7 +19,7 @@ type Rotation struct {
 	Updated bool
 	// Services holds the IDs of the services that were updated to the new version.
 	Services []string
-	// Warnings names the volumes whose data may need a secret's old value.
+	// Warnings names the volumes whose data may need a secret's old value, or the routes that a config opens.
 	Warnings []string `json:",omitempty"`
 	// IsGenerated means that the swarm has generated the secret, so that no file has its value.
 	IsGenerated bool `json:",omitempty"`

@@ -163,7 +163,8 @@ func CompareTraefikConfigs(services []Neighbor, before, after map[string]*httpro
 
 	return describeOpenings(doors.FindOpeningsByFile(specs, before, after), func(o doors.Opening) (Loss, string) {
 		loss, subject := describeBorrowersOpening(o, byName[o.Door.Owner])
-		loss.Advice = "keep that middleware as it is, or change the edge's config with 'shoal config rotate'"
+		loss.Advice = "keep that middleware as it is, or change the edge's config with " +
+			"'shoal config rotate --allow restrictions'"
 		return loss, subject
 	})
 }

@@ -37,6 +37,9 @@ func TestTheEdgesConfigWidensNoProtectedRoute(t *testing.T) {
 			old, _ := w.Replica().ConfigByName("infra_traefik")
 			return w.Control.UpdateConfig(w.root, old.ID, old.Version.Index, traefikFile("infra_traefik", subnet))
 		},
+		"a rotation": func(w *twoStacks, subnet string) error {
+			return errorOf(w.Control.RotateConfig(w.root, "infra_traefik", traefikFile("", subnet).Data))
+		},
 		"another config": func(w *twoStacks, subnet string) error {
 			name := "other" + subnet[len(subnet)-1:]
 			w.want(errorOf(w.Control.CreateConfig(w.root, traefikFile(name, subnet))), "")
@@ -63,5 +66,22 @@ func TestTheEdgesConfigWidensNoProtectedRoute(t *testing.T) {
 				w.want(deploy(w, "10.0.0.0/9", shoalapi.AllowRestrictions), "")
 			})
 		}
+	}
+}
+
+func TestARotationNamesWhatItIsAllowedToOpen(t *testing.T) {
+	w := newEdgeSwarm(t)
+	w.moveEdge("node.role==manager")
+	w.want(w.takeStep("rm bank_web"), "")
+	w.want(errorOf(w.Control.CreateConfig(w.root, traefikFile("traefik", "10.0.0.0/16"))), "")
+	spec := cluster.EdgeSpec{Email: "a@pay.test", CA: "https://ca.test", TraefikConfig: "traefik"}
+	w.want(w.EnableEdge(w.root, spec), "")
+	w.want(w.takeStep("pay_web .routers.r.rule=Host(`pay.test`) .routers.r.middlewares=staff@file"), "")
+	w.put(store.Create(&cluster.Stack{ID: "pay", IsProtected: true}))
+
+	wider := traefikFile("traefik", "10.0.0.0/8")
+	got, err := w.Control.RotateConfig(w.root, "traefik", wider.Data, shoalapi.AllowRestrictions)
+	if err != nil || !strings.Contains(fmt.Sprint(got.Warnings), "could reach pay.test") {
+		t.Errorf("got %+v and %v, want a warning about pay.test", got, err)
 	}
 }

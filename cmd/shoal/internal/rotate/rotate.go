@@ -60,6 +60,7 @@ func AddCommands(root *cobra.Command, dockerCLI *dryrun.Cli) {
 func newRotateCommand(dockerCLI *dryrun.Cli, kind string, pattern shoalapi.Pattern) *cobra.Command {
 	var detach, quiet bool
 	var version uint64
+	var request shoalapi.RotateRequest
 	upper, wayBack := strings.ToUpper(kind), ""
 	if kind == "secret" {
 		wayBack = ", with --to-version if you do not have the value"
@@ -86,12 +87,11 @@ the old value, rotate again` + wayBack + `.`,
 		Annotations:           daemon.ManagerAnnotations(),
 		DisableFlagsInUseLine: true,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			var data []byte
 			ref := args[0]
 			if len(args) == 1 {
 				ref, err = findEarlierVersion(cmd.Context(), dockerCLI, args[0], version)
 			} else {
-				data, err = readFile(args[1], dockerCLI.In())
+				request.Data, err = readFile(args[1], dockerCLI.In())
 			}
 			if err != nil {
 				return err
@@ -99,7 +99,7 @@ the old value, rotate again` + wayBack + `.`,
 
 			var r *shoalapi.Rotation
 			err = daemon.Finish(cmd.Context(), dockerCLI, func(ctx context.Context) (err error) {
-				r, err = requestRotation(ctx, dockerCLI, pattern.For(ref), data)
+				r, err = requestRotation(ctx, dockerCLI, pattern.For(ref), request)
 				if err == nil {
 					printRotation(ctx, dockerCLI, kind, args[0], r)
 				}
@@ -125,6 +125,9 @@ the old value, rotate again` + wayBack + `.`,
 	if kind == "secret" { // anybody can read a config's earlier content
 		cmd.Flags().Uint64Var(&version, toVersionFlag, 0,
 			"Go back to the value of the version with this `number` (omit FILE)")
+	} else {
+		cmd.Flags().StringSliceVar(&request.Allow, "allow", nil,
+			`With "restrictions", let the edge's config open a protected stack`)
 	}
 	return cmd
 }
@@ -172,9 +175,6 @@ func printRotation(ctx context.Context, dockerCLI command.Cli, kind, name string
 	}
 
 	fmt.Fprintf(dockerCLI.Out(), "%s: version %d, services updated: %d\n", name, r.Version, len(r.Services))
-	if len(r.Services) == 0 { // as with a deploy key, which is in no file
-		return
-	}
 	for _, id := range r.Services {
 		if isOnTrial(ctx, dockerCLI, id) {
 			found, _ := dockerCLI.Client().ServiceInspect(ctx, id, client.ServiceInspectOptions{})
@@ -184,6 +184,9 @@ func printRotation(ctx context.Context, dockerCLI command.Cli, kind, name string
 	}
 	for _, warning := range r.Warnings {
 		progress.PrintAdvice(dockerCLI.Err(), "WARNING: "+warning)
+	}
+	if len(r.Services) == 0 { // as with a deploy key, which is in no file
+		return
 	}
 
 	owner := labelsOf(ctx, dockerCLI.Client(), kind, r.ID)[convert.LabelNamespace]
@@ -210,9 +213,11 @@ func labelsOf(ctx context.Context, api client.APIClient, kind, id string) map[st
 	return found.Config.Spec.Labels
 }
 
-func requestRotation(ctx context.Context, dockerCLI command.Cli, path string, data []byte) (*shoalapi.Rotation, error) {
+func requestRotation(
+	ctx context.Context, dockerCLI command.Cli, path string, request shoalapi.RotateRequest,
+) (*shoalapi.Rotation, error) {
 	var r shoalapi.Rotation
-	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, shoalapi.RotateRequest{Data: data}, &r)
+	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, request, &r)
 	if err != nil {
 		return nil, err
 	}
