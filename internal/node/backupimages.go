@@ -74,7 +74,7 @@ func (p swarmPlaces) SaveRecords(
 	}
 
 	f.Name = restic.RecordsFile
-	return restic.SaveSwarm(ctx, to, p.node.resticCache(), f, bytes.NewReader(records.Bytes()))
+	return p.saveFile(ctx, to, f, bytes.NewReader(records.Bytes()))
 }
 
 func (p swarmPlaces) SaveImages(
@@ -104,7 +104,15 @@ func (p swarmPlaces) SaveImages(
 	}
 
 	f.Name = restic.ImagesFile
-	return restic.SaveSwarm(ctx, to, p.node.resticCache(), f, archive)
+	return p.saveFile(ctx, to, f, archive)
+}
+
+func (p swarmPlaces) saveFile(
+	ctx context.Context, to cluster.BackupAccess, f restic.SwarmFile, content io.ReadSeeker,
+) (string, error) {
+	m := p.node.manager()
+	f.IsFromFollower = m == nil || m.Backend().Leader() != m.NodeID() // any manager serves a backup by hand
+	return restic.SaveSwarm(ctx, to, p.node.resticCache(), f, content)
 }
 
 func (p swarmPlaces) Prune(ctx context.Context, in cluster.BackupAccess, keep cluster.Retention) error {

@@ -80,7 +80,7 @@ func preparePlace(
 		result.AppendOnly, err = checkAppendOnly(ctx, access)
 	}
 	if err == nil && result.Created {
-		err = r.initialize(ctx)
+		err = r.initializeIfMissing(ctx)
 	}
 	if err != nil {
 		return result, err

@@ -37,6 +37,8 @@ type SwarmFile struct {
 	Images string
 	// Lifetime applies to automatic records.
 	Lifetime Lifetime
+	// IsFromFollower means that a manager other than the leader saves the file. It does not create the repository.
+	IsFromFollower bool
 
 	// The rest is set in a listing.
 	ID      string
@@ -79,6 +81,10 @@ func SaveSwarm(
 
 	made, err := r.writeSnapshot(ctx, save)
 	if errors.Is(err, errNoRepository) { // versions up to 0.3.0 did not make it with the place
+		if f.IsFromFollower {
+			return "", fmt.Errorf("%w: to create the repository for the cluster state, run 'shoal backup update %s'",
+				err, access.Name)
+		}
 		if err := r.initializeIfMissing(ctx); err != nil {
 			return "", err
 		}
@@ -107,8 +113,8 @@ func prepareSwarm(ctx context.Context, access cluster.BackupAccess) error {
 	return r.initializeIfMissing(ctx)
 }
 
-// initializing lets one caller at a time create a repository for the records, as a rule on the leader. restic has no
-// lock for it, and two runs leave a configuration that the other's key cannot read.
+// initializing lets one caller at a time create a repository, which only the leader does. restic has no lock for it,
+// and two runs leave a configuration that the other's key cannot read.
 var initializing = semaphore.NewWeighted(1)
 
 func (r *Repository) initializeIfMissing(ctx context.Context) error {

@@ -96,3 +96,38 @@ func TestTwoWritersCreateOneRepositoryForTheRecords(t *testing.T) {
 		t.Errorf("got the keys %v, %v; want one", keys, err)
 	}
 }
+
+// Two admins, or one who repeats the command, run `backup update` for a repository that is yet to be created.
+func TestTwoRequestsCreateOneRepositoryForTheVolumes(t *testing.T) {
+	requireRestic(t)
+	access := accessTo(t.TempDir(), "")
+
+	var requests errgroup.Group
+	for range 2 {
+		requests.Go(func() error {
+			_, err := Prepare(t.Context(), access, true)
+			return err
+		})
+	}
+	must(t, requests.Wait())
+}
+
+func TestOnlyTheLeaderCreatesTheRepositoryForTheRecords(t *testing.T) {
+	requireRestic(t)
+	access := accessTo(t.TempDir(), "")
+	volumes, err := Open(access, "")
+	must(t, err)
+	defer volumes.Close()
+	must(t, volumes.initialize(t.Context()))
+
+	save := func(isFromFollower bool) error {
+		f := SwarmFile{Name: RecordsFile, IsFromFollower: isFromFollower}
+		_, err := SaveSwarm(t.Context(), access, "", f, strings.NewReader("records"))
+		return err
+	}
+	if err := save(true); err == nil || !strings.Contains(err.Error(), "shoal backup update") {
+		t.Errorf("got %v, want a refusal that says how to create the repository", err)
+	}
+	must(t, save(false))
+	must(t, save(true))
+}
