@@ -18,7 +18,7 @@ import (
 
 // CheckConfined returns why a service is admin-only, or nil if the operators of its stack may change it.
 func CheckConfined(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
-	return fence{snap, spec.Labels[cluster.LabelStack]}.checkConfined(spec)
+	return fence{snap: snap, stack: spec.Labels[cluster.LabelStack]}.checkConfined(spec)
 }
 
 // ListPrivileges describes the settings that make a service admin-only whatever else the swarm has. For a host path

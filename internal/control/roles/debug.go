@@ -10,7 +10,7 @@ func (p Person) CheckDebugImage(snap *store.Snapshot, t *cluster.Task, image str
 	if p.May(Administer, "") {
 		return nil
 	}
-	if err := (fence{snap, t.Labels[cluster.LabelStack]}).checkImage(image); err != nil {
+	if err := (fence{snap: snap, stack: t.Labels[cluster.LabelStack]}).checkImage(image); err != nil {
 		return denied("debugging task %s needs an admin: %s", t.Name(), err)
 	}
 	return nil

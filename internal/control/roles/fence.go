@@ -26,6 +26,8 @@ const LabelShared = "shoal.shared"
 type fence struct {
 	snap  *store.Snapshot
 	stack string
+	// pruned is [Person.Pruned].
+	pruned []*swarm.ServiceSpec
 }
 
 // CheckChange returns a PermissionDenied error unless p may make the change. snap includes the change.
@@ -128,7 +130,7 @@ func (p Person) checkStackChange(snap *store.Snapshot, e store.Event) error {
 		return denied("%s %s: only an admin may move it to another stack", e.Kind, name)
 	}
 
-	f := fence{snap, stack}
+	f := fence{snap: snap, stack: stack, pruned: p.Pruned}
 	err := f.checkRecord(e)
 	if err == nil && e.Old == nil && e.Kind != cluster.KindStack {
 		err = cmp.Or(f.checkNewName(e.New), f.checkNewVersion(e.New))
@@ -151,7 +153,7 @@ func (p Person) CheckShell(snap *store.Snapshot, t *cluster.Task) error {
 	spec := &swarm.ServiceSpec{Annotations: t.Annotations, TaskTemplate: t.Spec}
 	spec.Name = t.ServiceName // a task's annotations have only the service's labels
 
-	f := fence{snap, stack}
+	f := fence{snap: snap, stack: stack}
 	err := cmp.Or(f.checkUnprivileged(privilege.OfTask(t)), f.checkConfined(spec), f.checkRestricted(t),
 		f.checkNoJoinedTask(t.ServiceName))
 
@@ -175,7 +177,7 @@ func (p Person) CheckDataChange(snap *store.Snapshot, spec *swarm.ServiceSpec, v
 		return err
 	}
 
-	if err := (fence{snap, stack}).checkConfined(spec); err != nil {
+	if err := (fence{snap: snap, stack: stack}).checkConfined(spec); err != nil {
 		return denied("replacing the data in volume %s needs an admin, since service %s mounts it: %s",
 			volume, spec.Name, err)
 	}

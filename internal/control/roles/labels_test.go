@@ -58,7 +58,7 @@ func TestSharedNamespacesAreOutsideTheFence(t *testing.T) {
 
 		snap := s.Store.Snapshot()
 		for _, svc := range snap.StackServices("shop") {
-			err := fence{snap, "shop"}.checkConfined(&svc.Spec)
+			err := fence{snap: snap, stack: "shop"}.checkConfined(&svc.Spec)
 			if want := svc.Spec.Name == "shop_other"; (err == nil) != want {
 				t.Errorf("%s: got %v for %s, want it confined: %t", label, err, svc.Spec.Name, want)
 			}

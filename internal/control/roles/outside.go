@@ -17,7 +17,7 @@ import (
 
 // checkInside returns an error if a service's spec, or the one in force, is outside the fence of its own stack.
 func checkInside(snap *store.Snapshot, s *cluster.Service) error {
-	f := fence{snap, s.Spec.Labels[cluster.LabelStack]}
+	f := fence{snap: snap, stack: s.Spec.Labels[cluster.LabelStack]}
 	inForce, _ := s.InForce()
 	return cmp.Or(f.checkConfined(&s.Spec), f.checkConfined(&inForce.Spec))
 }

@@ -95,7 +95,7 @@ func (p Person) checkPreviewChange(snap *store.Snapshot, e store.Event, preview 
 
 	name, from := cluster.SubjectOf(cmp.Or(e.Old, e.New))
 	_, to := cluster.SubjectOf(e.New)
-	f := fence{snap, preview.ID}
+	f := fence{snap: snap, stack: preview.ID}
 
 	var err error
 	switch {

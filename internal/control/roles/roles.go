@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -51,6 +52,8 @@ type Person struct {
 
 	// Records tells which stacks are previews, and of which. Whoever makes a person who is no admin must set it.
 	Records func() *store.Snapshot `json:"-"`
+	// Pruned holds the services that the person's deploy has removed before it checks the new ones.
+	Pruned []*swarm.ServiceSpec `json:"-"`
 }
 
 // String leaves the records out.

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// checkVolumesNotTakenOver refuses a volume that the stack has stopped using, and that a protected stack writes to.
+// checkVolumesNotTakenOver refuses a volume that the stack has stopped using, and that another stack writes to.
 // After a rename from shop to store, the volume is still named shop_data, and shop is still among its owners.
 func (f fence) checkVolumesNotTakenOver(old, spec *swarm.ServiceSpec) error {
 	for _, m := range containerOf(spec).Mounts {
@@ -20,26 +20,33 @@ func (f fence) checkVolumesNotTakenOver(old, spec *swarm.ServiceSpec) error {
 			continue
 		}
 
-		isOtherUser := func(s *cluster.Service) bool {
-			return s.Spec.Name != spec.Name && len(listMountsOf(&s.Spec, m.Source)) > 0
-		}
-		if f.hasProtectedWriter(m.Source) && !slices.ContainsFunc(f.snap.StackServices(f.stack), isOtherUser) {
-			return fmt.Errorf("volume %q, which a protected stack writes to", m.Source)
+		if f.hasOtherWriter(m.Source) && !f.stillMounts(m.Source, spec.Name) {
+			return fmt.Errorf("volume %q, which another stack writes to", m.Source)
 		}
 	}
 	return nil
 }
 
-// hasProtectedWriter reports whether another stack is protected, and writes to a volume that it does not share.
-func (f fence) hasProtectedWriter(volume string) bool {
+// stillMounts reports whether the stack uses a volume apart from the change to one service. That includes what a deploy
+// under way has removed: one that renames a service removes the old one first, and its undo brings that back.
+func (f fence) stillMounts(volume, changed string) bool {
+	specs := slices.Clone(f.pruned)
+	if stack, exists := store.Get[*cluster.Stack](f.snap, f.stack); exists && stack.IsRollingOut() {
+		specs = slices.AppendSeq(specs, stack.Specs())
+	}
+	for _, s := range f.snap.StackServices(f.stack) {
+		if s.Spec.Name != changed {
+			specs = append(specs, &s.Spec)
+		}
+	}
+	return slices.ContainsFunc(specs, func(s *swarm.ServiceSpec) bool { return len(listMountsOf(s, volume)) > 0 })
+}
+
+// hasOtherWriter reports whether another stack writes to a volume that it does not share.
+func (f fence) hasOtherWriter(volume string) bool {
 	isOwnData := func(m mount.Mount) bool { return !m.ReadOnly && !IsShared(volumeOptionsOf(m).Labels) }
 	for s := range f.otherServices {
-		if !slices.ContainsFunc(listMountsOf(&s.Spec, volume), isOwnData) {
-			continue
-		}
-
-		stack, exists := store.Get[*cluster.Stack](f.snap, s.Spec.Labels[cluster.LabelStack])
-		if exists && stack.IsProtected {
+		if s.Spec.Labels[cluster.LabelStack] != "" && slices.ContainsFunc(listMountsOf(&s.Spec, volume), isOwnData) {
 			return true
 		}
 	}

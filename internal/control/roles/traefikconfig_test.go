@@ -28,7 +28,7 @@ func fenceWithTraefikConfig(t *testing.T, key, value string) (fence, *cluster.Co
 		t.Fatal(err)
 	}
 
-	return fence{s.Snapshot(), "shop"}, config
+	return fence{snap: s.Snapshot(), stack: "shop"}, config
 }
 
 func TestOperatorsReachTheEdgesConfigOnlyIfItIsShared(t *testing.T) {

@@ -28,7 +28,7 @@ const longestSeed = time.Hour
 // rehearse gives all services their final specs, which makes every check of a single request. It returns a rollout
 // with a change for each, in the order in which they were accepted.
 func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout, error) {
-	who, _ := roles.PersonFrom(ctx)
+	who, hasPerson := roles.PersonFrom(ctx)
 	author, err := authorOf(d.snapshot(), who, sub.stack)
 	if err != nil {
 		return nil, err
@@ -37,6 +37,9 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	r := sub.newRollout(author)
 	if err := d.rehearseLeftovers(ctx, sub, r); err != nil {
 		return nil, err
+	}
+	if hasPerson {
+		ctx = withPruned(ctx, who, r.Changes)
 	}
 
 	if sub.cause.IsDeploy() {
@@ -179,6 +182,15 @@ func postponeAdditions(ctx context.Context, snap *store.Snapshot, old *cluster.S
 	if resolved, ok := control.KeepsTasks(ctx, snap, old, plain); ok {
 		s.Spec = resolved
 	}
+}
+
+// withPruned returns a context in which a renamed service may keep a volume that its stack shares with another.
+func withPruned(ctx context.Context, who roles.Person, removals []*cluster.ServiceChange) context.Context {
+	who.Pruned = nil
+	for _, c := range removals {
+		who.Pruned = append(who.Pruned, c.Before)
+	}
+	return roles.WithPerson(ctx, who)
 }
 
 func isAmong(names []string) func(string) bool {

@@ -17,7 +17,7 @@ func readingVolume(name string) string {
 }
 
 func TestTheOldNamesOperatorCannotMountARenamedStacksVolume(t *testing.T) {
-	const refusal = "a protected stack writes to"
+	const refusal = "another stack writes to"
 	for name, c := range map[string]struct {
 		othersMount       string
 		isProtected, runs bool
@@ -25,7 +25,9 @@ func TestTheOldNamesOperatorCannotMountARenamedStacksVolume(t *testing.T) {
 	}{
 		"renamed":                  {withVolume("shop_data", ""), true, false, refusal},
 		"a protected reader":       {readingVolume("shop_data"), true, false, ""},
-		"an unprotected writer":    {withVolume("shop_data", ""), false, false, ""},
+		"renamed, and unprotected": {withVolume("shop_data", ""), false, false, refusal},
+		"an unprotected reader":    {readingVolume("shop_data"), false, false, ""},
+		"shared, and unprotected":  {withVolume("shop_data", ""), false, true, ""},
 		"both stacks use it still": {withVolume("shop_data", ""), true, true, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -40,6 +42,24 @@ func TestTheOldNamesOperatorCannotMountARenamedStacksVolume(t *testing.T) {
 
 			w.want(w.deploy(w.anna, "shop_peek", readingVolume("shop_data")), c.want)
 		})
+	}
+}
+
+func TestAnOperatorDeploysOnlyAVolumeThatTheStackStillShares(t *testing.T) {
+	for want, runs := range map[string]bool{"": true, "another stack writes to": false} {
+		w := newEdgeSwarm(t)
+		w.put(store.Create(&cluster.Volume{ID: "d", Name: "shop_data", Owners: []string{"stack shop", "stack store"}}))
+		if runs {
+			w.want(w.deploy(w.anna, "shop_db", withVolume("shop_data", "")), "")
+		}
+		w.want(w.deploy(w.root, "store_db", withVolume("shop_data", "")), "")
+
+		// They replace shop_db, and must not count as each other's proof that the stack uses the volume.
+		_, err := w.SubmitStack(w.anna, "shop", stackOf(
+			shoalapi.SubmittedService{Spec: w.specWith("shop_a", readingVolume("shop_data"))},
+			shoalapi.SubmittedService{Spec: w.specWith("shop_b", readingVolume("shop_data"))},
+		))
+		w.want(err, want)
 	}
 }
 
