@@ -494,6 +494,7 @@ func annotateVersions(view visible.View, snap *store.Snapshot, list []shoalapi.F
 	slices.SortFunc(list, func(a, b shoalapi.FileVersion) int { return int(b.Version) - int(a.Version) })
 	for i := range list {
 		list[i].Retired = FindVersion(snap, list[0].ID).hasRetired(snap, FindVersion(snap, list[i].ID).data)
+		list[i].Rotated = FindVersion(snap, list[i].ID).Lineage.MadeBy == cluster.MadeByRotate
 		list[i].Services = []string{}
 		for s := range visible.List[*cluster.Service](view, snap) {
 			for id := range cluster.SecretAndConfigIDs(&s.Spec.TaskTemplate) {

@@ -36,6 +36,8 @@ type FileVersion struct {
 	Current bool
 	// Retired marks a version that a rotation has replaced. No deploy or rollback of a stack brings it back.
 	Retired bool `json:",omitempty"`
+	// Rotated marks the latest version if a rotation has made it, and no deploy has supplied the same value since.
+	Rotated bool `json:",omitempty"`
 	swarm.Meta
 	// Services holds the names of the services that use this version.
 	Services []string

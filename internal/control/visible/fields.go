@@ -80,7 +80,7 @@ var publicFields = map[string]string{
 	"shoalapi.ServiceScale": "ServiceID ServiceName Min Max CPU Memory Connections UpWindow DownWindow Tolerance " +
 		"Replicas Wanted Why ChangedAt Decisions",
 	"cluster.ScaleDecision": "At From To Reason",
-	"shoalapi.FileVersion":  "ID Name Version Current Retired Meta Services",
+	"shoalapi.FileVersion":  "ID Name Version Current Retired Rotated Meta Services",
 
 	"cluster.CanaryProgress": "Canary Standing Running PromoteAfter Message",
 	"cluster.Canary":         "StartedAt Tasks Share Promotion",

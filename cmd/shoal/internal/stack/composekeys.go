@@ -4,17 +4,20 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/amend"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
@@ -26,14 +29,19 @@ import (
 
 // A removal keeps a stack's data, which may need a key, as a database needs its password. A deploy works without the
 // file of a deployed secret, so the swarm may have the only copy. `compose down` and `stack rm` therefore keep the
-// secrets whose files they do not find. Variables exist only in the services' specs, and cannot be kept.
+// secrets whose files they do not find, and those that were rotated. Variables exist only in the services' specs, and
+// cannot be kept.
 
 // lastCopies holds the values of a stack with data that a deploy from the project's folder could not supply again.
 type lastCopies struct {
-	secrets []swarm.Secret
+	// secrets have no file here, and rotated ones have a value that no deploy has supplied.
+	secrets, rotated []swarm.Secret
 	// variables describes the others, such as "the variables of .env".
 	variables []string
 }
+
+// maxVersionsSize is the read limit for a list of versions, in bytes.
+const maxVersionsSize = 16 << 20
 
 // keysCheckedKey marks the context of `compose down`, which has dealt with the keys before it delegates to `stack rm`.
 type keysCheckedKey struct{}
@@ -55,6 +63,7 @@ func keepKeysFirst(rm *cobra.Command, cli *dryrun.Cli) {
 				return err
 			}
 			all.secrets = append(all.secrets, last.secrets...)
+			all.rotated = append(all.rotated, last.rotated...)
 		}
 
 		cmd.SetContext(all.keepSecrets(outer, cli))
@@ -114,19 +123,26 @@ func (l lastCopies) describeLoss(stack string) string {
 // keepSecrets names the secrets, and returns a context in which docker/cli's `stack rm` leaves them alone.
 func (l lastCopies) keepSecrets(ctx context.Context, cli *dryrun.Cli) context.Context {
 	var ids []string
-	for _, s := range l.secrets {
-		ids = append(ids, s.ID)
-		fmt.Fprintf(cli.Out(), "Keeping secret %s: its file is not here, and the data may need it.\n"+
-			"  To delete it: shoal secret rm %[1]s\n", s.Spec.Name)
+	keep := func(secrets []swarm.Secret, reason string) {
+		for _, s := range secrets {
+			if !slices.Contains(ids, s.ID) {
+				ids = append(ids, s.ID)
+				fmt.Fprintf(cli.Out(), "Keeping secret %s: %s, and the data may need it.\n"+
+					"  To delete it: shoal secret rm %[1]s\n", s.Spec.Name, reason)
+			}
+		}
 	}
+
+	keep(l.rotated, "it was rotated")
+	keep(l.secrets, "its file is not here")
 	return amend.WithHidden(ctx, ids)
 }
 
 // listKeptSecrets returns the secrets of the project's files that an earlier removal has left for the stack's data.
 func (p *project) listKeptSecrets(ctx context.Context) ([]swarm.Secret, error) {
-	files := p.readOutline(ctx).SecretFiles(p.name)
+	own, _ := p.readOutline(ctx).SplitObjects(p.name, "secrets")
 	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
-	return slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return files[s.Spec.Name] == "" }), err
+	return slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return !slices.Contains(own, s.Spec.Name) }), err
 }
 
 // describeKeptSecrets returns the lines that precede the question whether to delete them.
@@ -147,8 +163,69 @@ func (p *project) deleteSecrets(ctx context.Context, kept []swarm.Secret) error 
 	return nil
 }
 
-// findLastCopies returns nothing unless needsKeys is true for a service of the latest revision.
+// findLastCopies returns the rotated secrets of any stack with data, since Docker has no rotation that a script could
+// rely on. It returns the other values only if needsKeys is true for a service.
 func (p *project) findLastCopies(ctx context.Context, needsKeys func(swarm.ServiceSpec) bool) (lastCopies, error) {
+	last, err := p.findValuesWithoutFile(ctx, needsKeys)
+	if err == nil {
+		last.rotated, err = p.listRotatedSecrets(ctx)
+	}
+	return last, err
+}
+
+// listRotatedSecrets returns nothing for a stack without data. The swarm keeps generated values by itself.
+func (p *project) listRotatedSecrets(ctx context.Context) (rotated []swarm.Secret, _ error) {
+	if hasData, err := p.hasData(ctx); err != nil || !hasData {
+		return nil, err
+	}
+
+	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
+	if err != nil {
+		return nil, err
+	}
+
+	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
+	for _, s := range secrets.Items {
+		var versions []shoalapi.FileVersion
+		path := shoalapi.PathSecretVersions.For(s.ID)
+		_, err := daemon.DoJSON(ctx, p.cli, http.MethodGet, path, maxVersionsSize, &versions)
+		if err != nil && !errdefs.IsNotFound(err) && !errdefs.IsNotImplemented(err) { // Docker has no versions
+			return nil, fmt.Errorf("secret %s: %w", s.Spec.Name, err)
+		}
+
+		isRotated := func(v shoalapi.FileVersion) bool { return v.ID == s.ID && v.Rotated }
+		if slices.ContainsFunc(versions, isRotated) && !slices.Contains(stored.GeneratedSecrets, s.Spec.Name) {
+			rotated = append(rotated, s)
+		}
+	}
+	return rotated, nil
+}
+
+// hasData reports whether a service keeps data, or did so in the latest revision. Docker's client leaves no revision,
+// and `compose rm` no service.
+func (p *project) hasData(ctx context.Context) (bool, error) {
+	services, err := deployed.Services(ctx, p.cli.Client(), p.name)
+	if err != nil {
+		return false, err
+	}
+	for _, s := range services {
+		if keepsData(s.Spec) {
+			return true, nil
+		}
+	}
+
+	revisions, err := deployed.Revisions(ctx, p.cli.Client(), p.name)
+	if len(revisions) == 0 {
+		return false, err
+	}
+	latest, _ := cluster.ParseRevision(&revisions[len(revisions)-1].Spec) // findValuesWithoutFile reports damage
+	return slices.ContainsFunc(slices.Collect(maps.Values(latest.Services)), keepsData), nil
+}
+
+// findValuesWithoutFile returns nothing unless needsKeys is true for a service of the latest revision.
+func (p *project) findValuesWithoutFile(
+	ctx context.Context, needsKeys func(swarm.ServiceSpec) bool,
+) (lastCopies, error) {
 	revisions, err := deployed.Revisions(ctx, p.cli.Client(), p.name)
 	if len(revisions) == 0 {
 		return lastCopies{}, err
