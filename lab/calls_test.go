@@ -174,7 +174,7 @@ func (sl sleepLab) checkCallsWake() {
 
 	// Each order of magnitude up to half a second is equally likely, and so is each step of falling asleep.
 	rng := rand.New(rand.NewPCG(1, 0))
-	for i := range readCount(sl.t, "SHOAL_NAPS", 4) * len(redisNames) {
+	for i := range readCount(sl.t, "SHOAL_NAPS", 4*len(redisNames)) {
 		sl.beginSleep()
 		<-time.After(time.Duration(rng.Int64N(int64(time.Millisecond << rng.IntN(10)))))
 		sl.check(sl.ping(redisNames[i%len(redisNames)]))
