@@ -199,21 +199,23 @@ func (c *comparison) compareWithAllRoutes(d *Door) {
 func (c *comparison) compareNewWay(d *Door, p probe) {
 	for _, service := range d.Services {
 		for _, predecessor := range c.findPredecessors(service) {
-			applies := func(old *Door) bool { return c.isStillAWay(old, d, predecessor) }
-			if isKept := c.keepOneOf(d, filter(c.findCounterparts(d, predecessor), applies)...); isKept {
+			if isKept := c.keepOneOf(d, c.findCounterparts(d, predecessor)...); isKept {
 				c.compareClosedPaths(d, p, predecessor)
 			}
 		}
 	}
 }
 
-// findCounterparts is [comparison.chooseCounterparts] among the old ways to a service.
+// findCounterparts is [comparison.chooseCounterparts] among the old ways to a service that still count.
 func (c *comparison) findCounterparts(d *Door, service string) []*Door {
 	key, all := way{service, d.protocol(), d.target}, c.ways[way{service: service}]
+	counts := func(old *Door) bool { return c.isStillAWay(old, d, service) }
 	if !d.isPort() {
-		return c.chooseCounterparts(d, all)
+		return c.chooseCounterparts(d, filter(all, counts))
 	}
-	if ports := filter(c.ways[key], (*Door).isPort); len(ports) > 0 { // a route to that target lifts no bind address
+
+	// A route to that target lifts no bind address.
+	if ports := filter(filter(c.ways[key], (*Door).isPort), counts); len(ports) > 0 {
 		return c.chooseCounterparts(d, ports)
 	}
 
@@ -222,7 +224,7 @@ func (c *comparison) findCounterparts(d *Door, service string) []*Door {
 	}
 	if _, isKnown := c.counterparts[key]; !isKnown {
 		haveSameChecks := func(a, b *Door) bool { return reflect.DeepEqual(a.Checks, b.Checks) }
-		c.counterparts[key] = slices.CompactFunc(slices.Clone(c.chooseCounterparts(d, all)), haveSameChecks)
+		c.counterparts[key] = slices.CompactFunc(c.chooseCounterparts(d, filter(all, counts)), haveSameChecks)
 	}
 	return c.counterparts[key]
 }

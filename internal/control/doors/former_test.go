@@ -184,3 +184,16 @@ func TestCompareBorrowers(t *testing.T) {
 		}
 	}
 }
+
+// The whole host is the most similar way to the new path, but it has gone long ago, and so says nothing.
+func TestARetiredRouteDoesNotHideTheOtherWays(t *testing.T) {
+	const port = "web 8100:80" + private
+	const wholeHost, newPath = " shoal.http=b.test" + signIn, " shoal.http=a.test/admin"
+	const hooks = host + "&&PathPrefix(`/admin/hooks`)" + login
+
+	want := new(history).play(port + hooks + "|down|" + port + hooks + newPath)
+	got := new(history).play(port + hooks + wholeHost + "|" + port + hooks + "|down|" + port + hooks + newPath)
+	if got != want || got == "" {
+		t.Errorf("got %q, want %q, as without the retired route", got, want)
+	}
+}
