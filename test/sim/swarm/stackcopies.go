@@ -35,6 +35,9 @@ func (u *stackUser) noteCheckpoints(v verdict) {
 	if v.command == nil || !v.command.isDeploy() || u.app.hasAny(externalDatabase, swarmFile) {
 		return
 	}
+	if strings.Contains(v.output, "Shoal takes no checkpoint of the host's") {
+		u.memory.knowsFolderHasNoUndo = true
+	}
 	if announcesCheckpoint.MatchString(v.output) {
 		u.memory.checkpoints[v.after.latest.Number] = true
 		return
@@ -47,7 +50,8 @@ func (u *stackUser) noteCheckpoints(v verdict) {
 	})
 	hasItsCode := func(p *appProcess) bool { return p.code == v.command.release.Code }
 	isNewProgram := slices.IndexFunc(u.listStarted(), hasItsCode) >= v.firstStart
-	if v.hasSucceeded() && hadRows && isNewProgram && !excusesCheckpoint.MatchString(v.output) {
+	isExcused := excusesCheckpoint.MatchString(v.output) || u.memory.knowsFolderHasNoUndo
+	if v.hasSucceeded() && hadRows && isNewProgram && !isExcused {
 		u.reportf(ruleCheckpoint, "a new program has gone live on the data, without a word about a checkpoint")
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/httppipe"
 )
@@ -197,7 +198,11 @@ func (u *stackUser) start(role cluster.Grant, args ...string) *invocation {
 func (u *stackUser) chooseClientHost() *host {
 	managers := u.world.hosts[:1]
 	if u.app.has(threeManagers) {
-		managers = slices.DeleteFunc(u.world.runningHosts(), func(h *host) bool { return h == u.findDataHost() })
+		nodes := slices.Collect(store.List[*cluster.Node](u.world.snapshot()))
+		managers = slices.DeleteFunc(u.world.runningHosts(), func(h *host) bool {
+			isRetired := !slices.ContainsFunc(nodes, func(n *cluster.Node) bool { return n.Description.Hostname == h.name })
+			return isRetired || h == u.findDataHost()
+		})
 	}
 	if len(managers) == 0 {
 		return u.world.hosts[0]

@@ -33,6 +33,8 @@ type stackMemory struct {
 	liveAs map[string]release
 	// checkpoints has the numbers of the revisions before which a deploy has announced one.
 	checkpoints map[int]bool
+	// knowsFolderHasNoUndo means that a plan has said so of the host's folder, which it does only once.
+	knowsFolderHasNoUndo bool
 	// autoscaled has the replicas of worker1, by the ID of the service. The world's lock guards it.
 	autoscaled map[string]uint64
 
