@@ -48,17 +48,38 @@ func (s *submission) undoImagesByHand(snap *store.Snapshot) {
 	s.Services = slices.Clone(s.Services)
 	for i, service := range s.Services {
 		name := service.Spec.Name
-		if takesLiveImage(service) && slices.ContainsFunc(found.changes[name], byhand.Change.IsImage) {
-			spec, deployed := cluster.CloneSpec(&service.Spec), found.findImageSource(name)
-			if c := spec.TaskTemplate.ContainerSpec; c != nil { // the validation comes later
-				c.Image = cluster.ImageOf(deployed)
-			}
-			if placement := spec.TaskTemplate.Placement; placement != nil {
-				placement.Platforms = cmp.Or(deployed.TaskTemplate.Placement, &swarm.Placement{}).Platforms
-			}
-			s.Services[i].Spec = *spec
+		if !takesLiveImage(service) || !slices.ContainsFunc(found.changes[name], byhand.Change.IsImage) {
+			continue
 		}
+
+		// `service rollback` also brings back the label, so the client may have taken a new image for an unchanged one.
+		inFile, inRevision := service.Spec.Labels[labelFileImage], found.services[name].Deployed.Labels[labelFileImage]
+		if inFile != inRevision && inFile != "" && inRevision != "" {
+			s.Services[i] = withImageOfFile(service, inFile)
+			continue
+		}
+
+		spec, deployed := cluster.CloneSpec(&service.Spec), found.findImageSource(name)
+		if c := spec.TaskTemplate.ContainerSpec; c != nil { // the validation comes later
+			c.Image = cluster.ImageOf(deployed)
+		}
+		if placement := spec.TaskTemplate.Placement; placement != nil {
+			placement.Platforms = cmp.Or(deployed.TaskTemplate.Placement, &swarm.Placement{}).Platforms
+		}
+		s.Services[i].Spec = *spec
 	}
+}
+
+// withImageOfFile returns a service with the image that its file names. If it has that tag already, its digest stays.
+func withImageOfFile(service shoalapi.SubmittedService, image string) shoalapi.SubmittedService {
+	service.HasLiveImage, service.Spec = false, *cluster.CloneSpec(&service.Spec)
+	tag, _ := cluster.SplitDigest(cluster.ImageOf(&service.Spec))
+	fileTag, fileDigest := cluster.SplitDigest(image)
+	hasThatTag := tag != "" && tag == fileTag && fileDigest == ""
+	if c := service.Spec.TaskTemplate.ContainerSpec; c != nil && !hasThatTag {
+		c.Image, service.Resolve = image, true
+	}
+	return service
 }
 
 // findImageSource returns the live revision's spec from which a service gets its image back. That is its own, unless

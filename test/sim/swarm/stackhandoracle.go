@@ -145,6 +145,9 @@ func (u *stackUser) checkHandChanges(v verdict) {
 	case in.has("--dry-run"), in.role == asViewer, in.err != nil && command != "" && !v.hasNewRevision():
 		u.checkNothingChanged("a refusal or a dry run", v.state)
 	case in.err == nil && command != "":
+		maps.DeleteFunc(u.memory.byHand, func(f field, c handChange) bool { // the file has that image now
+			return command == byDeploy && f.path == pathImage && parseBuild(c.value) == in.release.Code
+		})
 		u.checkCommand(command, v.state)
 		u.checkPlan(command, in.printed())
 	case command == byDeploy && v.state.isLive() && !u.app.hasAny(pausesOnFailure, swarmFile):

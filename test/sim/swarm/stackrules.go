@@ -79,7 +79,7 @@ func (u *stackUser) checkWayBack(v verdict) {
 
 // refusal matches the reasons for which a way back may be refused.
 var refusal = regexp.MustCompile(`has no (checkpoint|revision)|Deploy a removed stack again|left the volumes alone|` +
-	`nothing to undo|--allow|--keep-volume|is older than its code`)
+	`nothing to undo|has no backup repository|--allow|--keep-volume|is older than its code`)
 
 // checkRefusal checks that a way back succeeds, unless its code cannot run or it has given a reason.
 func (u *stackUser) checkRefusal(v verdict) {
