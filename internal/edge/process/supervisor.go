@@ -55,6 +55,7 @@ type Supervisor struct {
 	applied  *httproute.Config // guarded by syncMu
 	instance string            // the edge that has applied; guarded by syncMu
 	timeouts int               // calls in a row; guarded by syncMu
+	delay    handoverDelay     // guarded by syncMu
 }
 
 // NewSupervisor returns a supervisor for the program shoal-edge, with its control socket at the given path.
@@ -211,6 +212,9 @@ func (s *Supervisor) ensureEdge(c *httproute.Config) (response, error) {
 	installed, statErr := identifyProgram(s.program)
 	if resp.Program == "" || statErr != nil || resp.Program == installed {
 		return resp, err
+	}
+	if err == nil && s.delay.holds(c, s.Traffic(), time.Now()) {
+		return resp, nil
 	}
 
 	if startErr := s.startEdge(c); startErr != nil {
