@@ -55,7 +55,7 @@ type EdgeSpec struct {
 }
 
 // Edge holds the settings of the swarm's HTTP proxy. There is at most one. It is kept when the edge is disabled, so
-// that the ACME account survives. AccountKey and RemovedGuards are its state part.
+// that the ACME account survives. AccountKey, RemovedGuards and ClosedRouters are its state part.
 type Edge struct {
 	ID string
 	swarm.Meta
@@ -67,8 +67,9 @@ type Edge struct {
 	Token string
 	// AccountKey is the private key of the ACME account, in SEC 1 DER. It is empty until the first order.
 	AccountKey []byte `json:",omitempty"`
-	// RemovedGuards is a hint of [Level8].
+	// RemovedGuards and ClosedRouters are hints of [Level8].
 	RemovedGuards []RemovedGuard `json:",omitempty"`
+	ClosedRouters []ClosedRouter `json:",omitempty"`
 }
 
 // RemovedGuard is a service that was removed outside a deploy, and whose checked routes would fall to wider ones. The
@@ -85,6 +86,18 @@ type ClosedRoute struct {
 	Priority     int
 	// WiderService is the name of the service whose wider route would get the requests.
 	WiderService string
+}
+
+// ClosedRouter is a router that has lost its load balancer outside a deploy, and would get another stack's of that name
+// without that stack's checks. The edge responds with 503 instead; see ADR 151.
+type ClosedRouter struct {
+	// Service is the name of the service with the router, and Definer of the one that had the load balancer.
+	Service, Router, Balancer, Definer string
+}
+
+// IsOwn reports whether a service that defines the load balancer is one that the router, which is in stack, may use.
+func (c ClosedRouter) IsOwn(stack, definer, definersStack string) bool {
+	return definer == c.Definer || definer == c.Service || (stack != "" && definersStack == stack)
 }
 
 // Certificate holds the certificate of one host name, which is its ID, and the progress of the next order. It has no
@@ -124,7 +137,7 @@ func (c *Certificate) Clone() Object            { return deepCopy(c) }
 // MergeState implements [Object].
 func (e *Edge) MergeState(from Object) {
 	state := from.(*Edge)
-	e.AccountKey, e.RemovedGuards = state.AccountKey, state.RemovedGuards
+	e.AccountKey, e.RemovedGuards, e.ClosedRouters = state.AccountKey, state.RemovedGuards, state.ClosedRouters
 }
 
 // MergeState does nothing, because the record has no state part.

@@ -98,8 +98,8 @@ func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) 
 		}
 
 		// A deploy is checked as a whole, with what its user allows.
-		if err := m.trackGuards(tx); err != nil || m.isDeploy {
-			return err
+		if m.isDeploy {
+			return m.trackGuards(tx)
 		}
 
 		events := tx.Events()
@@ -109,6 +109,11 @@ func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) 
 					return cmp.Or(checkRole(ctx, tx.Snapshot, e), err)
 				}
 			}
+		}
+
+		// This comes second, since a protected stack's refusal is better than a route that responds with 503.
+		if err := m.trackGuards(tx); err != nil {
+			return err
 		}
 
 		if i := slices.IndexFunc(events, func(e store.Event) bool { return e.Kind == cluster.KindService }); i >= 0 {

@@ -16,6 +16,7 @@ const maxGuardsSize = 256 << 10
 
 // trackGuards keeps the paths of a removed service closed if they would fall to a wider route, and forgets the paths
 // that need that no longer. tx includes the change. A deploy closes no path, since its plan names what it opens.
+// It does the same for the routers that would fall to another stack's load balancer.
 //
 // Docker's client cannot show a warning for a removal, and a refusal would break `docker stack rm`.
 func (m *Manager) trackGuards(tx *store.Tx) error {
@@ -32,12 +33,14 @@ func (m *Manager) trackGuards(tx *store.Tx) error {
 
 	var networks []string
 	guards := edge.RemovedGuards
-	if old, _ := events[i].Old.(*cluster.Service); events[i].New == nil && !m.isDeploy {
+	old, existed := events[i].Old.(*cluster.Service)
+	mayLoseBalancer := existed && !m.isDeploy && old.WantsEdge()
+	if events[i].New == nil && !m.isDeploy {
 		if g, isGuard := doors.DescribeGuard(&old.Spec); isGuard {
 			guards, networks = append(slices.Clone(guards), g), cluster.SwarmNetworkIDs(&old.Spec.TaskTemplate)
 		}
 	}
-	if len(guards) == 0 {
+	if len(guards) == 0 && len(edge.ClosedRouters) == 0 && !mayLoseBalancer {
 		return nil
 	}
 
@@ -48,8 +51,17 @@ func (m *Manager) trackGuards(tx *store.Tx) error {
 		}
 	}
 
-	guards = doors.KeepClosed(guards, networks, specs, readFileMiddlewares(tx.Snapshot))
-	if reflect.DeepEqual(guards, edge.RemovedGuards) {
+	file := readFileMiddlewares(tx.Snapshot)
+	if len(guards) > 0 {
+		guards = doors.KeepClosed(guards, networks, specs, file)
+	}
+
+	routers := doors.KeepRoutersClosed(edge.ClosedRouters, specs, file)
+	if mayLoseBalancer {
+		routers = append(routers, doors.ListOrphanedRouters(&old.Spec, specs, file)...)
+	}
+
+	if reflect.DeepEqual(guards, edge.RemovedGuards) && slices.Equal(routers, edge.ClosedRouters) {
 		return nil
 	}
 	if len(guards) > len(edge.RemovedGuards) {
@@ -59,7 +71,7 @@ func (m *Manager) trackGuards(tx *store.Tx) error {
 	}
 
 	edge = cluster.ShallowCopy(edge)
-	edge.RemovedGuards = guards
+	edge.RemovedGuards, edge.ClosedRouters = guards, routers
 	tx.Write(store.PutState(edge))
 	return nil
 }

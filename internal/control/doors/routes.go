@@ -81,6 +81,8 @@ type routeLabels struct {
 	isWholeSwarm bool
 	// file, if set, holds the middlewares of the edge's Traefik config.
 	file map[string]*httproute.Middleware
+	// lendsToCopies means that a copy of a stack gets the original's load balancer, which the edge refuses it.
+	lendsToCopies bool
 }
 
 func readRoutes(records Records, specs map[string]swarm.ServiceSpec) *routeLabels {
@@ -337,7 +339,7 @@ func (l *routeLabels) findUpstream(owner, name string, router *labels.Router) (s
 	}
 
 	services = l.findDefiners(l.balancers[balancer], owner)
-	if len(services) == 0 || slices.ContainsFunc(services, isInCopy) {
+	if len(services) == 0 || (!l.lendsToCopies && slices.ContainsFunc(services, isInCopy)) {
 		return []string{owner}, 0
 	}
 	return services, uint32(l.defs[services[0]].Services[balancer].LoadBalancer.Server.Port)

@@ -95,16 +95,21 @@ func isRotatedTask(e store.Event) bool {
 	return sameEncoding(rest, old)
 }
 
-// ChangesOnlyGuards reports whether a change gives the edge other [cluster.Edge.RemovedGuards], and nothing else.
+// ChangesOnlyGuards reports whether a change gives the edge other [cluster.Edge.RemovedGuards] or
+// [cluster.Edge.ClosedRouters], and nothing else.
 func ChangesOnlyGuards(e store.Event) bool {
 	old, _ := e.Old.(*cluster.Edge)
 	edge, _ := e.New.(*cluster.Edge)
-	if old == nil || edge == nil || sameEncoding(old.RemovedGuards, edge.RemovedGuards) {
+	if old == nil || edge == nil {
+		return false
+	}
+	if sameEncoding(old.RemovedGuards, edge.RemovedGuards) && slices.Equal(old.ClosedRouters, edge.ClosedRouters) {
 		return false
 	}
 
 	rest := *edge
-	rest.Meta, rest.StateVersion, rest.RemovedGuards = old.Meta, old.StateVersion, old.RemovedGuards
+	rest.Meta, rest.StateVersion = old.Meta, old.StateVersion
+	rest.RemovedGuards, rest.ClosedRouters = old.RemovedGuards, old.ClosedRouters
 	return sameEncoding(&rest, old)
 }
 

@@ -106,3 +106,58 @@ func TestAProtectedLenderLetsADeployedCopyBeRemoved(t *testing.T) {
 		t.Errorf("got %q, want 503", got)
 	}
 }
+
+func TestARouterDoesNotFallToALoadBalancerWithoutItsChecks(t *testing.T) {
+	const (
+		front      = "|stg_web .routers.o.rule=Host(`stg.test`) .routers.o.service=app"
+		open       = "pay_app" + balancer + "|pay_web .routers.r.rule=Host(`pay.test`) .routers.r.service=app"
+		production = open + " .routers.r.middlewares=gate" + narrowGate
+		both       = production + "|stg_app" + balancer + front
+		removed    = both + "|rm stg_app"
+		otherPort  = " .services.app.loadbalancer.server.port=81"
+	)
+	second := strings.ReplaceAll("|stg_app"+balancer+front, "stg", "dev")
+
+	for _, c := range []struct{ name, steps, want string }{
+		{"removed", removed, "503"},
+		{"its label is removed", both + "|stg_app", "503"},
+		{"hidden", both + "|stg_app traefik.enable=false" + balancer, "503"},
+		{"a third stack's is removed", "api_app" + otherPort + front + "|" + production + "|rm api_app", "503"},
+		{"another copy loses its own", both + second + "|rm stg_app|rm dev_app|wiki_web", "503"},
+		{"the lender goes and returns", removed + "|rm pay_web|rm pay_app|" + production, "503"},
+
+		{"it returns", removed + "|stg_app" + balancer, "stg_app"},
+		{"a third stack's returns", "api_app" + otherPort + front + "|" + production + "|rm api_app|api_app" +
+			otherPort + "|rm pay_app", "api_app"},
+		{"the router gets the check", removed + front + " .routers.o.middlewares=gate", "pay_app"},
+		{"the router is renamed", removed + strings.ReplaceAll(front, ".o.", ".p."), "pay_app"},
+		{"the router is created anew", removed + "|rm stg_web" + front, "pay_app"},
+		{"the lender is open", open + "|stg_app" + balancer + front + "|rm stg_app", "pay_app"},
+		{"the lender has only a port", "pay_app port shoal.publish.from=10.0.0.7" + balancer + "|stg_app" + balancer +
+			front + "|rm stg_app", "pay_app"},
+		{"it has always had both", production + "|api_app" + balancer + front + "|rm api_app", "pay_app"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newEdgeSwarm(t)
+			for step := range strings.SplitSeq(c.steps, "|") {
+				w.want(w.takeStep(step), "")
+			}
+			if got := w.listRouteTargets("stg.test"); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+func TestAnOperatorsRemovalClosesARouter(t *testing.T) {
+	w := newEdgeSwarm(t)
+	w.want(w.takeStep("pay_app"+balancer+usesGate+narrowGate), "")
+	w.want(w.takeStep("shop_app"+balancer), "")
+	w.want(w.takeStep("shop_front .routers.o.rule=Host(`stg.test`) .routers.o.service=app"), "")
+	w.want(w.Control.RemoveService(w.anna, "shop_app"), "")
+
+	got := fmt.Sprint(control.DescribeBlockedRoutes(visible.To(w.anna), w.Replica(), "shop"))
+	if !strings.Contains(got, "rename the router") || strings.Contains(got, "pay") {
+		t.Errorf("got the problems %s, want advice that does not name the other stack", got)
+	}
+}

@@ -36,6 +36,24 @@ func (r *resolver) checkMayBorrow(from source, name string, lenders []source) er
 	return nil
 }
 
+// checkNotClosed returns an error if a router is among [cluster.Edge.ClosedRouters]. An older leader, or an automatic
+// rollback, may have brought its load balancer back, and left the record as it is.
+func (r *resolver) checkNotClosed(from source, name string, lenders []source) error {
+	edge, own := r.snap.Edge(), from.asDefiner()
+	isClosed := edge != nil && slices.ContainsFunc(edge.ClosedRouters, func(c cluster.ClosedRouter) bool {
+		isOwn := func(lender source) bool {
+			return c.IsOwn(own.Stack, lender.service.Spec.Name, lender.asDefiner().Stack)
+		}
+		isRouter := c.Service == own.Service && c.Router == name && c.Balancer == from.defs.Routers[name].Service
+		return isRouter && !slices.ContainsFunc(lenders, isOwn)
+	})
+	if isClosed {
+		return fmt.Errorf("load balancer %q was removed, and the router lacks the checks of another stack's: deploy "+
+			"it again, or rename the router to use the other stack's", from.defs.Routers[name].Service)
+	}
+	return nil
+}
+
 // readLabels returns what the named service defines, or nil if it does not exist.
 func (r *resolver) readLabels(service string) *labels.Definitions {
 	s, exists := r.snap.ServiceByName(service)

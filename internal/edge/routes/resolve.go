@@ -178,7 +178,7 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, router strin
 	if err != nil {
 		return err
 	}
-	if err := r.checkMayBorrow(from, router, owners); err != nil {
+	if err := cmp.Or(r.checkMayBorrow(from, router, owners), r.checkNotClosed(from, router, owners)); err != nil {
 		return err
 	}
 
