@@ -367,9 +367,15 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 			return err
 		}
 
+		had := readFileMiddlewares(tx.Snapshot)
 		tx.Write(store.Delete(cfg))
 		releaseClaim(tx, cluster.ClaimName(cluster.KindConfig, cfg.Spec.Name), cfg.ID)
-		return nil
+		if m.isDeploy { // a deploy is checked as a whole, with what its user allows
+			return nil
+		}
+
+		_, err = checkFileMiddlewares(ctx, tx.Snapshot, had) // a disabled edge keeps its config
+		return err
 	})
 }
 

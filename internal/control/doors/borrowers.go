@@ -70,10 +70,17 @@ func CompareBorrowers(
 
 // FindOpeningsByFile returns what opens at the routes of a swarm's services when the edge's Traefik config has other
 // middlewares.
+//
+// A middleware can go only while the edge is disabled. That counts as the loss of its check, since nothing would be
+// left to compare its next form with.
 func FindOpeningsByFile(specs map[string]swarm.ServiceSpec, before, after map[string]*httproute.Middleware) []Opening {
 	had := readRoutes(nil, specs)
 	has := new(*had)
-	had.file, has.file = before, after
+	had.file, has.file = before, map[string]*httproute.Middleware{}
+	for name := range before {
+		has.file[name] = &httproute.Middleware{}
+	}
+	maps.Copy(has.file, after)
 
 	affected := filter(had.listAffected(had, has), had.isOnEdge) // a Traefik reads its own file
 	return filter(FindOpenings(had.list(affected), has.list(affected)), func(o Opening) bool {
