@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -14,28 +15,31 @@ import (
 // FindWaysIntoOthers returns what a change of a stack's routers opens in other stacks: by a path on a host name that
 // they have, by naming their load balancers, or by no longer guarding one of their paths. It also returns the new
 // ways around their routers that guard this stack's services. It calls listOthers only if a route or port has changed.
-func FindWaysIntoOthers(before, after *Doors, listOthers func() map[string]swarm.ServiceSpec) []Opening {
+//
+// isRemoval means that services are removed outside a deploy. The edge then closes the paths that would fall to another
+// program; see [KeepClosed].
+func FindWaysIntoOthers(
+	before, after *Doors,
+	listOthers func() map[string]swarm.ServiceSpec,
+	isRemoval bool,
+) []Opening {
 	if !after.hasOtherRoutesThan(before) && !before.hasOtherRoutesThan(after) {
 		return nil
 	}
 
-	// A comparison of all routes of a large swarm would cost their square.
-	hosts, balancers, others := after.listHosts(), after.listForeignBalancers(), listOthers()
-	maps.Copy(hosts, before.listHosts())
-	maps.DeleteFunc(others, func(_ string, spec swarm.ServiceSpec) bool {
-		other := ListOne(&spec)
-		used := other.listForeignBalancers()
-		return !hasCommonKey(hosts, other.listHosts()) && !hasCommonKey(balancers, other.labels.balancers) &&
-			!hasCommonKey(used, balancers) && !hasCommonKey(used, before.labels.balancers)
-	})
+	all := listOthers()
+	others := chooseRelated(before, after, all)
 	if len(others) == 0 {
 		return nil
 	}
 
+	lenders := sync.OnceValue(func() *routeLabels { return readRoutes(nil, all) })
 	listWithOthers := func(own *Doors) *Doors {
 		specs := maps.Clone(others)
 		maps.Copy(specs, own.specs)
-		return List(nil, specs)
+		routes := readRoutes(nil, specs)
+		routes.lenders = lenders
+		return routes.list(slices.Sorted(maps.Keys(specs)))
 	}
 	isOther := func(service string) bool {
 		_, exists := others[service]
@@ -56,18 +60,64 @@ func FindWaysIntoOthers(before, after *Doors, listOthers func() map[string]swarm
 			return false
 		}
 
-		// Another program knows nothing of the path that falls to it.
+		// Another program knows nothing of the path that falls to it, unless one of the two is a proxy.
 		if isOther(o.Door.Owner) {
-			return slices.ContainsFunc(o.Door.Services, func(service string) bool {
+			knowsPath := slices.ContainsFunc(o.Door.Services, func(service string) bool {
 				isSameProgram := MayRunSameProgram(new(before.specs[o.Closed.Owner]), new(others[service]))
 				return isSameProgram || slices.Contains(o.Closed.Services, service)
 			})
+			return knowsPath || (!isRemoval && mayOpenByProxy(o, before, after, others))
 		}
 
 		// A router for all hosts, such as one that refuses unknown names, says nothing about a new site.
 		takesPath := !o.Closed.isPort() && o.Closed.Router.namesHost(o.Door.examples[0].Host)
 		return takesPath || slices.ContainsFunc(o.Door.Services, isOther)
 	})
+}
+
+// chooseRelated returns those of the other stacks' services that share a host name or a load balancer with a stack, and
+// the backends of those. A comparison of all routes of a large swarm would cost their square.
+func chooseRelated(before, after *Doors, all map[string]swarm.ServiceSpec) map[string]swarm.ServiceSpec {
+	hosts, balancers := after.listHosts(), after.listForeignBalancers()
+	maps.Copy(hosts, before.listHosts())
+	maps.Copy(balancers, before.listForeignBalancers())
+
+	related, lists, backends := map[string]swarm.ServiceSpec{}, map[string]*Doors{}, maps.Clone(balancers)
+	for name, spec := range all {
+		lists[name] = ListOne(&spec)
+		used := lists[name].listForeignBalancers()
+		sharesHost := hasCommonKey(hosts, lists[name].listHosts())
+		if sharesHost || hasCommonKey(used, balancers) || hasCommonKey(used, before.labels.balancers) {
+			related[name] = spec
+		}
+		if sharesHost {
+			maps.Copy(backends, used)
+		}
+	}
+
+	for name, list := range lists {
+		if hasCommonKey(backends, list.labels.balancers) {
+			related[name] = all[name]
+		}
+	}
+	return related
+}
+
+// mayOpenByProxy is [mayShareBackend] for a path that falls from a router of before to a route of the others.
+func mayOpenByProxy(o Opening, before, after *Doors, others map[string]swarm.ServiceSpec) bool {
+	// A visitor whom the rule ClientIP does not match has always gone to the wider route.
+	if o.Closed.isPort() || len(o.Door.examples) == 0 || o.Check.Kind == ClientRule {
+		return false
+	}
+
+	backendStays := slices.ContainsFunc(o.Closed.Services, func(service string) bool {
+		_, isOther := others[service]
+		_, isOwn := after.specs[service]
+		return service != o.Closed.Owner && (isOther || isOwn)
+	})
+	networks := cluster.SwarmNetworkIDs(new(before.specs[o.Closed.Owner].TaskTemplate))
+	isNeighbor := func(service string) bool { return isNear(new(others[service]), "", networks) }
+	return mayShareBackend(o.Door, backendStays, isNeighbor)
 }
 
 // FindUncovered returns the guarded paths of some services that fall to a wider route of the others when they are gone,
@@ -79,7 +129,7 @@ func FindUncovered(removed, others map[string]swarm.ServiceSpec) []Opening {
 	}
 
 	after, listOthers := List(nil, nil), func() map[string]swarm.ServiceSpec { return maps.Clone(others) }
-	found := FindWaysIntoOthers(before, after, listOthers)
+	found := FindWaysIntoOthers(before, after, listOthers, true)
 	for _, o := range CompareBorrowers(before, after, listOthers, nil).Openings {
 		o.Closed = new(*o.Closed)
 		o.Closed.Owner = cmp.Or(o.Check.Service, o.Closed.Owner)

@@ -32,9 +32,7 @@ func KeepClosed(
 	specs map[string]swarm.ServiceSpec,
 	file map[string]*httproute.Middleware,
 ) (kept []cluster.RemovedGuard) {
-	live := readRoutes(nil, specs)
-	live.file = file
-	now := live.list(slices.Sorted(maps.Keys(specs)))
+	now := readSwarm(specs, file).list(slices.Sorted(maps.Keys(specs)))
 
 	for _, g := range guards {
 		g.Routes = now.listUnguarded(g, networks)
@@ -56,12 +54,10 @@ func (l *Doors) listUnguarded(g cluster.RemovedGuard, networks []string) (closed
 	then := l.labels.join(readRoutes(nil, map[string]swarm.ServiceSpec{removed: *spec}))
 	then.file = l.labels.file
 
-	isNeighbor := func(name string) bool {
-		other, isNew := l.specs[name], len(g.Routes) == 0
-		isAttached := func(id string) bool { return cluster.UsesNetwork(&other.TaskTemplate, id) }
-		isInStack := g.Stack != "" && other.Labels[cluster.LabelStack] == g.Stack
-		return isInStack || (isNew && slices.ContainsFunc(networks, isAttached))
+	if len(g.Routes) > 0 { // they are another service's
+		networks = nil
 	}
+	isNeighbor := func(name string) bool { return isNear(new(l.specs[name]), g.Stack, networks) }
 
 	for _, r := range then.listRouters(removed) {
 		wasClosed := slices.ContainsFunc(g.Routes, func(old cluster.ClosedRoute) bool { return old.Router == r.Name })
@@ -72,21 +68,12 @@ func (l *Doors) listUnguarded(g cluster.RemovedGuard, networks []string) (closed
 			})
 		}
 
-		// Either program may be a proxy: a login server in front of the site, or nginx in front of the guarded
-		// backend. A page for unknown hosts is not, or it would keep every removed site closed.
-		mayShareBackend := func(d *Door) bool {
-			host := d.examples[0].Host
-			if host != anyHost && !d.Router.namesHost(host) {
-				return false
-			}
-
-			backendStays := slices.ContainsFunc(r.whole.Services, func(name string) bool { return name != removed })
-			return wasClosed || backendStays || slices.ContainsFunc(d.Services, isNeighbor)
-		}
+		backendStays := slices.ContainsFunc(r.whole.Services, func(name string) bool { return name != removed })
 
 		// A route that outranked the router never had its checks. One that rises later must not open what is closed.
 		wider := filter(l.listWiderRoutes(r), func(d *Door) bool {
-			return (knowsPath(d) || mayShareBackend(d)) && (wasClosed || r.compareRank(d.Router) >= 0)
+			mayOpen := knowsPath(d) || mayShareBackend(d, wasClosed || backendStays, isNeighbor)
+			return mayOpen && (wasClosed || r.compareRank(d.Router) >= 0)
 		})
 		if len(wider) == 0 {
 			continue
@@ -101,6 +88,22 @@ func (l *Doors) listUnguarded(g cluster.RemovedGuard, networks []string) (closed
 		})
 	}
 	return closed
+}
+
+// mayShareBackend reports whether a wider route of another program may lead to what a dropped router has guarded.
+// Either program may be a proxy: a login server in front of the site, or nginx in front of the guarded backend. A page
+// for unknown hosts is not, or it would keep every removed site closed.
+func mayShareBackend(wider *Door, backendStays bool, isNeighbor func(service string) bool) bool {
+	if host := wider.examples[0].Host; host != anyHost && !wider.Router.namesHost(host) {
+		return false
+	}
+	return backendStays || slices.ContainsFunc(wider.Services, isNeighbor)
+}
+
+// isNear reports whether a service is in the stack, or on one of the networks.
+func isNear(spec *swarm.ServiceSpec, stack string, networks []string) bool {
+	isAttached := func(id string) bool { return cluster.UsesNetwork(&spec.TaskTemplate, id) }
+	return (stack != "" && spec.Labels[cluster.LabelStack] == stack) || slices.ContainsFunc(networks, isAttached)
 }
 
 // listWiderRoutes returns the routes that get the requests of a router which is not in the list, without its checks.

@@ -177,7 +177,7 @@ func Compare(before, after *Inventory) []Loss {
 		compareRoutes(before, after),
 		findSharedRoutes(before, after),
 		compareDoors(before, after),
-		compareNeighborsDoors(before, after),
+		compareNeighborsDoors(before, after, false),
 		findMovedHosts(before, after),
 		findMovedPorts(before, after),
 		findMovesToHostNetwork(before, after),
@@ -185,9 +185,9 @@ func Compare(before, after *Inventory) []Loss {
 	)
 }
 
-// CompareForNeighbors is the part of [Compare] in which a change opens the routes of other stacks.
+// CompareForNeighbors is the part of [Compare] in which the removal of a service opens other stacks' routes.
 func CompareForNeighbors(before, after *Inventory) []Loss {
-	return compareNeighborsDoors(before, after)
+	return compareNeighborsDoors(before, after, true)
 }
 
 func (n Neighbor) describe() string {

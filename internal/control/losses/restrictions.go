@@ -103,8 +103,8 @@ func (v *Inventory) listNeighborSpecs() map[string]swarm.ServiceSpec {
 }
 
 // compareNeighborsDoors returns the losses of other stacks: at their routes that use this stack's middlewares, and by
-// this stack's routes on their host names or to their load balancers.
-func compareNeighborsDoors(before, after *Inventory) []Loss {
+// this stack's routes on their host names or to their load balancers. isRemoval is as for [doors.FindWaysIntoOthers].
+func compareNeighborsDoors(before, after *Inventory, isRemoval bool) []Loss {
 	neighbors := map[string]Neighbor{}
 	for _, n := range after.rawNeighbors {
 		neighbors[n.Spec.Name] = n
@@ -132,7 +132,7 @@ func compareNeighborsDoors(before, after *Inventory) []Loss {
 		}
 	}
 
-	byRouters := doors.FindWaysIntoOthers(before.doors, after.doors, after.listNeighborSpecs)
+	byRouters := doors.FindWaysIntoOthers(before.doors, after.doors, after.listNeighborSpecs, isRemoval)
 	return append(found, describeOpenings(byRouters, func(o doors.Opening) (Loss, string) {
 		if n, isUncovered := neighbors[o.Door.Owner]; isUncovered {
 			loss, subject := describeBorrowersOpening(o, n)

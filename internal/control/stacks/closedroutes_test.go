@@ -10,6 +10,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/edge/routes"
 )
@@ -213,5 +215,75 @@ func TestAnOperatorsRemovalLeavesAGuardedPathClosed(t *testing.T) {
 	w.want(w.Control.RemoveService(w.anna, "shop_web"), "")
 	if got := w.listRouteTargets("/admin"); got != "" {
 		t.Errorf("without the stack: got %q, want no route", got)
+	}
+}
+
+func TestADeployNamesThePathThatItNoLongerGuardsForAnotherStack(t *testing.T) {
+	const (
+		path  = " .routers.g.rule=Host(`pay.test`)&&PathPrefix(`/admin`)"
+		guard = path + " .routers.g.middlewares=gate" + narrowGate
+		site  = " image=nginx .routers.s.rule=Host(`pay.test`)"
+		app   = "pay_app image=app" + balancer
+	)
+
+	for _, c := range []struct {
+		name, steps string
+		opens       bool
+	}{
+		{"the guard was a proxy", "pay_web network" + site + "|sso_gate network" + guard, true},
+		{"the site is a proxy", app + "|pay_web" + site + "|sso_gate" + guardsPath, true},
+		{"both have one backend", app + "|pay_web .routers.s.service=app" + site + "|sso_gate" + guardsPath, true},
+		{"a proxy for the site's backend", app + " network|pay_web .routers.s.service=app" + site +
+			"|sso_gate network" + guard, true},
+
+		{"a tool that is apart from the site", "pay_web" + site + "|sso_gate network" + guard, false},
+		{"a page for unknown hosts", "pay_web network image=nginx .routers.s.rule=PathPrefix(`/`)|sso_gate network" +
+			guard, false},
+		{"the site has the check", "pay_web network" + site + " .routers.s.middlewares=gate" + narrowGate +
+			"|sso_gate network" + guard, false},
+		{"a borrowed middleware is no check", "infra_mw .middlewares.zip.compress=true|pay_web network" + site +
+			"|sso_gate network" + path + " .routers.g.middlewares=zip", false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newEdgeSwarm(t)
+			shared := network.CreateRequest{Name: "shared", Driver: "overlay"}
+			w.want(errorOf(w.Control.CreateNetwork(w.root, shared)), "")
+			for step := range strings.SplitSeq(c.steps, "|") {
+				w.want(w.takeStep(step), "")
+			}
+			w.put(store.Create(&cluster.Stack{ID: "pay", IsProtected: true}))
+
+			gate, _ := w.Replica().ServiceByName("sso_gate")
+			w.want(errorOf(w.SubmitStack(w.root, "sso", stackOf(shoalapi.SubmittedService{Spec: gate.Spec}))), "")
+
+			// The first deploy keeps the service without its router, and the second prunes it.
+			var sub shoalapi.Submission
+			for _, service := range []string{"sso_gate", "sso_other"} {
+				sub = stackOf(shoalapi.SubmittedService{Spec: w.specWith(service)})
+				_, err := w.SubmitStack(w.root, "sso", sub)
+				if (err != nil) != c.opens || (c.opens && !strings.Contains(err.Error(), "pay.test/admin")) {
+					t.Errorf("with only %s: got %v, want a refusal: %t", service, err, c.opens)
+				}
+			}
+
+			sub.Allow = []string{shoalapi.AllowRestrictions}
+			got, err := w.SubmitStack(w.root, "sso", sub)
+			if err != nil || (c.opens && !strings.Contains(fmt.Sprint(got.Losses), "could reach pay.test/admin")) {
+				t.Errorf("with --allow: got %+v and %v, want the path among the losses", got, err)
+			}
+		})
+	}
+}
+
+func TestAProtectedSiteLetsAnotherProgramsGuardBeRemoved(t *testing.T) {
+	w := newEdgeSwarm(t)
+	w.want(w.takeStep("pay_app image=app"+balancer), "")
+	w.want(w.takeStep("pay_web image=nginx .routers.s.rule=Host(`pay.test`)"), "")
+	w.want(w.takeStep("sso_gate"+guardsPath), "")
+	w.put(store.Create(&cluster.Stack{ID: "pay", IsProtected: true}))
+
+	w.want(w.takeStep("rm sso_gate"), "")
+	if got := w.listRouteTargets("/admin"); got != "503" {
+		t.Errorf("got %q, want 503", got)
 	}
 }
