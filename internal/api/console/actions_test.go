@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -203,5 +204,32 @@ func TestRotationReadsAsOneChange(t *testing.T) {
 	for _, kind := range []string{"secret", "config"} {
 		p := f.preview("rotate-"+kind, wire.Input{Target: "shop_key", Data: "2"})
 		wantText(t, p.Changes, "[{"+kind+" rotate shop_key [{Version 1 2}] the old content becomes shop_key.v1 []}]")
+	}
+}
+
+func TestRotationOfTheEdgesConfigSaysWhatItOpens(t *testing.T) {
+	const file = "http: {middlewares: {staff: {basicAuth: {users: ['ann:{SHA}%s']}}}}"
+	const first, second = "qUqP5cyxm6YcTAhz05Hph5gvu9M=", "W6ph5Mm5Pz8GgiULbPgzG37mj9g="
+
+	f := newFixture(t)
+	config := swarm.ConfigSpec{Annotations: newSpec("shop_edge").Annotations, Data: fmt.Appendf(nil, file, first)}
+	must(f.control.CreateConfig(t.Context(), config))
+	f.write(store.Create(&cluster.Edge{Enabled: true, Spec: cluster.EdgeSpec{TraefikConfig: "shop_edge"}}))
+	edit(f, f.service("bank_api").ID, func(s *cluster.Service) {
+		s.Spec.Labels["traefik.http.routers.r.rule"] = "Host(`bank.test`)"
+		s.Spec.Labels["traefik.http.routers.r.middlewares"] = "staff@file"
+	})
+
+	in := wire.Input{Target: "shop_edge", Data: fmt.Sprintf(file, second)}
+	if got := f.preview("rotate-config", in).Warnings; !strings.Contains(fmt.Sprint(got), "could reach bank.test") {
+		t.Errorf("got the warnings %q, want one about bank.test", got)
+	}
+
+	f.write(store.Create(&cluster.Stack{ID: "bank", IsProtected: true}))
+	refusal := f.post("admin", "rotate-config/preview", in)
+	const want = "'shoal config rotate --allow restrictions'"
+	got := strings.Join(strings.Fields(strings.ReplaceAll(refusal.Body.String(), `\n`, " ")), " ")
+	if refusal.Code == http.StatusOK || !strings.Contains(got, want) {
+		t.Errorf("got status %d and %s, want a refusal with %s", refusal.Code, got, want)
 	}
 }

@@ -80,8 +80,11 @@ func findConfig(r view.Reader, in *wire.Input) (target, error) {
 // rotate returns the action that gives a "secret" or a "config" new content.
 func rotate(kind string, pattern shoalapi.Pattern) func(context.Context, *call) (string, error) {
 	return func(ctx context.Context, c *call) (string, error) {
+		var rotation shoalapi.Rotation
 		request := shoalapi.RotateRequest{Data: []byte(c.input.Data)}
-		err := c.api.do(ctx, http.MethodPost, pattern.For(c.target.id), request, nil)
+		err := c.api.do(ctx, http.MethodPost, pattern.For(c.target.id), request, &rotation)
+		c.warnings = append(c.warnings, rotation.Warnings...)
+
 		message := "Rotated " + kind + " " + c.target.name
 		if c.target.stack != "" {
 			message += ". The files of stack " + c.target.stack + " may still have the old value"
