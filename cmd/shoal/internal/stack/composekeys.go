@@ -29,13 +29,14 @@ import (
 
 // A removal keeps a stack's data, which may need a key, as a database needs its password. A deploy works without the
 // file of a deployed secret, so the swarm may have the only copy. `compose down` and `stack rm` therefore keep the
-// secrets whose files they do not find, and those that were rotated. Variables exist only in the services' specs, and
-// cannot be kept.
+// secrets whose files they do not find, and those that were rotated, with their earlier versions. Variables exist only
+// in the services' specs, and cannot be kept.
 
 // lastCopies holds the values of a stack with data that a deploy from the project's folder could not supply again.
 type lastCopies struct {
-	// secrets have no file here, and rotated ones have a value that no deploy has supplied.
-	secrets, rotated []swarm.Secret
+	// secrets have no file here. rotated ones have a value that no deploy has supplied, and replaced has their earlier
+	// versions: a rotation does not change the key with which the data is encrypted.
+	secrets, rotated, replaced []swarm.Secret
 	// variables describes the others, such as "the variables of .env".
 	variables []string
 }
@@ -64,6 +65,7 @@ func keepKeysFirst(rm *cobra.Command, cli *dryrun.Cli) {
 			}
 			all.secrets = append(all.secrets, last.secrets...)
 			all.rotated = append(all.rotated, last.rotated...)
+			all.replaced = append(all.replaced, last.replaced...)
 		}
 
 		cmd.SetContext(all.keepSecrets(outer, cli))
@@ -134,6 +136,7 @@ func (l lastCopies) keepSecrets(ctx context.Context, cli *dryrun.Cli) context.Co
 	}
 
 	keep(l.rotated, "it was rotated")
+	keep(l.replaced, "a rotation has replaced it")
 	keep(l.secrets, "its file is not here")
 	return amend.WithHidden(ctx, ids)
 }
@@ -168,20 +171,20 @@ func (p *project) deleteSecrets(ctx context.Context, kept []swarm.Secret) error 
 func (p *project) findLastCopies(ctx context.Context, needsKeys func(swarm.ServiceSpec) bool) (lastCopies, error) {
 	last, err := p.findValuesWithoutFile(ctx, needsKeys)
 	if err == nil {
-		last.rotated, err = p.listRotatedSecrets(ctx)
+		last.rotated, last.replaced, err = p.listRotatedSecrets(ctx)
 	}
 	return last, err
 }
 
-// listRotatedSecrets returns nothing for a stack without data. The swarm keeps generated values by itself.
-func (p *project) listRotatedSecrets(ctx context.Context) (rotated []swarm.Secret, _ error) {
-	if hasData, err := p.hasData(ctx); err != nil || !hasData {
-		return nil, err
+// listRotatedSecrets also returns their earlier versions, and nothing for a stack without data.
+func (p *project) listRotatedSecrets(ctx context.Context) (rotated, replaced []swarm.Secret, _ error) {
+	if mayHaveData, err := p.mayHaveData(ctx); err != nil || !mayHaveData {
+		return nil, nil, err
 	}
 
 	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
 	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
@@ -190,20 +193,25 @@ func (p *project) listRotatedSecrets(ctx context.Context) (rotated []swarm.Secre
 		path := shoalapi.PathSecretVersions.For(s.ID)
 		_, err := daemon.DoJSON(ctx, p.cli, http.MethodGet, path, maxVersionsSize, &versions)
 		if err != nil && !errdefs.IsNotFound(err) && !errdefs.IsNotImplemented(err) { // Docker has no versions
-			return nil, fmt.Errorf("secret %s: %w", s.Spec.Name, err)
+			return nil, nil, fmt.Errorf("secret %s: %w", s.Spec.Name, err)
 		}
 
-		isRotated := func(v shoalapi.FileVersion) bool { return v.ID == s.ID && v.Rotated }
-		if slices.ContainsFunc(versions, isRotated) && !slices.Contains(stored.GeneratedSecrets, s.Spec.Name) {
+		latest := slices.IndexFunc(versions, func(v shoalapi.FileVersion) bool { return v.Rotated })
+		switch {
+		case latest < 0:
+		case versions[latest].ID != s.ID:
+			replaced = append(replaced, s)
+		case len(versions) > 1 || !slices.Contains(stored.GeneratedSecrets, s.Spec.Name):
+			// The swarm keeps a generated value by itself, but earlier versions last only as long as their secret.
 			rotated = append(rotated, s)
 		}
 	}
-	return rotated, nil
+	return rotated, replaced, nil
 }
 
-// hasData reports whether a service keeps data, or did so in the latest revision. Docker's client leaves no revision,
-// and `compose rm` no service.
-func (p *project) hasData(ctx context.Context) (bool, error) {
+// mayHaveData reports whether a service keeps data, or did so in the latest revision. Docker's client leaves no
+// revision, and `compose rm` no service. Without either, an earlier removal may have left the secrets for the data.
+func (p *project) mayHaveData(ctx context.Context) (bool, error) {
 	services, err := deployed.Services(ctx, p.cli.Client(), p.name)
 	if err != nil {
 		return false, err
@@ -216,19 +224,22 @@ func (p *project) hasData(ctx context.Context) (bool, error) {
 
 	revisions, err := deployed.Revisions(ctx, p.cli.Client(), p.name)
 	if len(revisions) == 0 {
-		return false, err
+		return len(services) == 0, err
 	}
 	latest, _ := cluster.ParseRevision(&revisions[len(revisions)-1].Spec) // findValuesWithoutFile reports damage
 	return slices.ContainsFunc(slices.Collect(maps.Values(latest.Services)), keepsData), nil
 }
 
-// findValuesWithoutFile returns nothing unless needsKeys is true for a service of the latest revision.
+// findValuesWithoutFile returns nothing if needsKeys is false for all services of the latest revision.
 func (p *project) findValuesWithoutFile(
 	ctx context.Context, needsKeys func(swarm.ServiceSpec) bool,
 ) (lastCopies, error) {
 	revisions, err := deployed.Revisions(ctx, p.cli.Client(), p.name)
-	if len(revisions) == 0 {
+	if err != nil {
 		return lastCopies{}, err
+	}
+	if len(revisions) == 0 {
+		return p.findKeptWithoutFile(ctx)
 	}
 
 	var last lastCopies
@@ -254,6 +265,20 @@ func (p *project) findValuesWithoutFile(
 
 	last.secrets, err = p.listSecretsWithoutFile(ctx, stored)
 	return last, err
+}
+
+// findKeptWithoutFile returns the secrets that an earlier removal has kept, and whose files the folder still lacks.
+func (p *project) findKeptWithoutFile(ctx context.Context) (last lastCopies, _ error) {
+	if !p.hasFolder() {
+		return last, nil
+	}
+	if exists, err := p.isDeployed(ctx); err != nil || exists {
+		return last, err
+	}
+
+	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
+	secrets, err := p.listSecretsWithoutFile(ctx, stored)
+	return lastCopies{secrets: secrets}, err
 }
 
 // keepsData reports whether a service can write to a named volume or to a host's folder.

@@ -57,6 +57,13 @@ func affectedVersionKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 		}
 	case *cluster.Secret:
 		add(e.ID)
+		if len(old.Lineage.Retired) > 0 { // see wasKeptByRemoval
+			for s := range store.List[*cluster.Secret](snap) {
+				if s.VersionOf == old.Spec.Name {
+					add(s.ID)
+				}
+			}
+		}
 	}
 
 	return keys
@@ -157,8 +164,12 @@ func deleteChanges(snap *store.Snapshot, o cluster.Object, name string) []store.
 }
 
 // isReferenced reports whether a secret or config is used by a service's current or previous spec or by a live task,
-// or is pinned by a config, a rollout or a restore point.
+// or is pinned by a config, a rollout, a restore point or its stack's removal.
 func isReferenced(snap *store.Snapshot, id string) bool {
+	if wasKeptByRemoval(snap, id) {
+		return true
+	}
+
 	for s := range store.List[*cluster.Service](snap) {
 		if referencedFiles(s)[id] {
 			return true
@@ -194,6 +205,25 @@ func isReferenced(snap *store.Snapshot, id string) bool {
 	}
 
 	return false
+}
+
+// wasKeptByRemoval reports whether a superseded version of a rotated secret has outlasted its stack's services. The
+// data that they have left may need it, and the revision that pinned it is gone. It stays until the secret is removed,
+// or gets another value in a new stack of that name.
+func wasKeptByRemoval(snap *store.Snapshot, id string) bool {
+	version, isSecret := store.Get[*cluster.Secret](snap, id)
+	if !isSecret {
+		return false
+	}
+
+	stack := version.Spec.Labels[cluster.LabelStack]
+	latest, exists := snap.SecretByName(version.VersionOf)
+	if stack == "" || !exists || latest.Spec.Labels[cluster.LabelStack] != stack || len(latest.Lineage.Retired) == 0 {
+		return false
+	}
+
+	predatesLatest := func(s *cluster.Service) bool { return s.CreatedAt.Before(latest.CreatedAt) }
+	return !slices.ContainsFunc(snap.StackServices(stack), predatesLatest)
 }
 
 // allVersionKeys returns the keys of all superseded versions.

@@ -144,3 +144,53 @@ func TestOlderVersions(t *testing.T) {
 	s.Settle(reap.Planner{})
 	plantest.Get[*cluster.Secret](s, "new")
 }
+
+// `stack rm` keeps the versions from before a rotation, since the stack's data may need one.
+func TestAVersionThatARemovalHasKeptStays(t *testing.T) {
+	for _, wasRemoved := range []bool{false, true} {
+		s := plantest.New(t)
+		deploy := func() {
+			s.Service("web", 0, func(v *cluster.Service) { v.Spec.Labels = map[string]string{cluster.LabelStack: "shop"} })
+		}
+		wantOld := func(when string, want bool) {
+			t.Helper()
+			for range 2 {
+				s.Settle(reap.Planner{})
+				s.Now = s.Now.Add(time.Hour)
+			}
+			if _, got := store.Get[*cluster.Secret](s.Store.Snapshot(), "old"); got != want {
+				t.Errorf("removed: %t, %s: the earlier version exists: got %t, want %t", wasRemoved, when, got, want)
+			}
+		}
+
+		if !wasRemoved {
+			deploy()
+		}
+		old, latest := &cluster.Secret{}, &cluster.Secret{}
+		old.ID, old.Spec.Name, old.VersionOf = "old", "pass.v1", "pass"
+		latest.ID, latest.Spec.Name, latest.Lineage.Retired = "new", "pass", []string{"digest"}
+		old.Spec.Labels = map[string]string{cluster.LabelStack: "shop"}
+		latest.Spec.Labels = old.Spec.Labels
+		s.Put(old, latest, &cluster.Claim{ID: cluster.ClaimName(cluster.KindSecret, "pass"), Owner: "new"})
+		if wantOld("at first", wasRemoved); !wasRemoved {
+			continue
+		}
+
+		deploy()
+		wantOld("after the next deploy", true)
+
+		latest = plantest.Get[*cluster.Secret](s, "new")
+		if _, err := s.Store.Update(t.Context(), func(tx *store.Tx) error {
+			tx.Write(store.Delete(latest))
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+
+		e := store.Event{Kind: cluster.KindSecret, ID: "new", Old: latest}
+		if keys := (reap.Planner{}).Keys(s.Store.Snapshot(), e); !slices.Contains(keys, "version/old") {
+			t.Errorf("the secret's removal: got the keys %v, want that of its earlier version", keys)
+		}
+		wantOld("after the secret's removal", false)
+	}
+}
