@@ -13,6 +13,11 @@ func IsStopped(spec *swarm.ServiceSpec) bool {
 	return r != nil && r.Replicas != nil && *r.Replicas == 0
 }
 
+// WasStoppedBefore reports whether the service is stopped, and has not changed since before another one was created.
+func (s *Service) WasStoppedBefore(other *Service) bool {
+	return IsStopped(&s.Spec) && s.UpdatedAt.Before(other.CreatedAt)
+}
+
 // WasStoppedDuring reports whether a user has stopped the service since a rollout began, and has not started it again.
 func (s *Service) WasStoppedDuring(r *Rollout) bool {
 	if s.StoppedDuring == 0 || s.StoppedDuring != r.BaseIndex || !IsStopped(&s.Spec) {

@@ -318,6 +318,13 @@ func (m *Manager) updateService(
 		tx.Write(store.PutBoth(s.Clone()))
 		storeCredentials(tx, s, old, auth)
 		warnings = append(warnings, serviceWarnings(ctx, tx.Snapshot, s, old)...)
+		if !m.isDeploy { // a deploy names that among its losses
+			writers, err := checkWritersAtStart(ctx, tx.Snapshot, s, old)
+			if err != nil {
+				return cmp.Or(checkRole(ctx, tx.Snapshot, store.Event{Kind: s.Kind(), Old: old, New: s}), err)
+			}
+			warnings = append(warnings, writers...)
+		}
 		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), found.takenByDocker)
 	})
 	return warnings, err

@@ -145,7 +145,7 @@ func findSecondWriters(before, after *Inventory) (found []Loss) {
 
 			isPerTask := strings.Contains(d.volume, "{{.Task.")
 			if !isPerTask && !before.writes(d.location) {
-				found = append(found, findNeighborWriters(s, target, after)...)
+				found = append(found, findNeighborWriters(s, target, after.neighbors()...)...)
 			}
 		}
 	}
@@ -173,9 +173,9 @@ func findLeftoverWriter(s *service, target string, after *Inventory) []Loss {
 	return nil
 }
 
-func findNeighborWriters(s *service, target string, after *Inventory) (found []Loss) {
+func findNeighborWriters(s *service, target string, neighbors ...*service) (found []Loss) {
 	l := s.data[target].location
-	for _, n := range after.neighbors() {
+	for _, n := range neighbors {
 		isOutOfTheWay := n.isStopped() && !n.isProtected
 		if !n.writesAt(target, l) || isOutOfTheWay || cluster.AllowsOverlap(n.spec) {
 			continue
@@ -189,11 +189,42 @@ func findNeighborWriters(s *service, target string, after *Inventory) (found []L
 
 		found = append(found, Loss{
 			Kind:           shoalapi.AllowData,
-			Text:           fmt.Sprintf("%s would write to %s beside %s, which can corrupt the data", s.name, l, n.name),
+			Text:           fmt.Sprintf("%s would write to %s beside %s, %s", s.name, l, n.name, shoalapi.SecondWriterRisk),
 			Advice:         "if both are one project, name its stack with -p; otherwise give this one its own data",
 			IsSevere:       isCopy && l.volume != "",
 			HarmsProtected: n.isProtected,
 		})
+	}
+	return found
+}
+
+// CompareStart finds the data that a stopped service, when it starts with spec, would write to beside a running copy of
+// its program. hasTakenOver means that the copy was created after the stop. Otherwise the two have shared the data
+// before, and the loss only warns: a script that stops a site for a backup must be able to start it again.
+func CompareStart(stopped, spec *swarm.ServiceSpec, n Neighbor, hasTakenOver bool) (found []Loss) {
+	if cluster.IsStopped(n.Spec) || !doors.MayRunSameProgram(spec, n.Spec) {
+		return nil
+	}
+
+	had, s := deriveData(stopped), &service{spec: spec, name: spec.Name, data: deriveData(spec)}
+	other := &service{
+		spec:        n.Spec,
+		name:        n.describe(),
+		isProtected: n.IsProtected,
+		data:        deriveData(n.Spec),
+	}
+
+	for _, target := range sortedKeys(s.data) {
+		d := s.data[target]
+		isKept := had[target].isWritten && had[target].location == d.location // findSecondWriters has the others
+		if !d.isWritten || !isKept || strings.Contains(d.volume, "{{.Task.") {
+			continue
+		}
+
+		for _, loss := range findNeighborWriters(s, target, other) {
+			loss.Advice, loss.OnlyWarns = "first stop the other service, or give this one its own data", !hasTakenOver
+			found = append(found, loss)
+		}
 	}
 	return found
 }

@@ -165,7 +165,7 @@ func (p Person) CheckShell(snap *store.Snapshot, t *cluster.Task) error {
 	// A side task has its service's secrets and networks, but not the hooks that may make the service an admin's.
 	if s, ok := store.Get[*cluster.Service](snap, t.ServiceID); ok && t.IsSide() {
 		inForce, _ := s.InForce()
-		err = cmp.Or(err, f.checkUnprivileged(privilege.OfService(&inForce.Spec)))
+		err = cmp.Or(err, f.checkUnprivileged(privilege.OfService(&inForce.Spec)), f.checkNotTakenOverSinceStop(s, spec))
 	}
 	if err != nil {
 		return denied("a shell in task %s needs an admin: %s", t.Name(), err)
@@ -192,7 +192,9 @@ func (p Person) CheckDataChange(snap *store.Snapshot, spec *swarm.ServiceSpec, v
 func (f fence) checkRecord(e store.Event) error {
 	switch o := cmp.Or(e.New, e.Old).(type) {
 	case *cluster.Service:
-		return cmp.Or(f.checkService(specOf(e.Old), specOf(e.New)), f.checkHeld(e))
+		old, _ := e.Old.(*cluster.Service)
+		return cmp.Or(f.checkService(specOf(e.Old), specOf(e.New)), f.checkHeld(e),
+			f.checkNotTakenOverSinceStop(old, specOf(e.New)))
 	case *cluster.Stack:
 		return f.checkRollout(e)
 	case *cluster.Network:

@@ -110,6 +110,11 @@ func (d draft) checkLosses(
 	found := append(losses.OmittedFiles(sub.OmittedFiles), losses.MissingFiles(sub.MissingFiles)...)
 	found = append(found, losses.AddedFiles(sub.AddedFiles)...)
 	found = append(found, losses.Compare(losses.Derive(had), losses.Derive(has))...)
+	for _, old := range before.StackServices(sub.stack) {
+		if spec, stays := specs[old.Spec.Name]; stays {
+			found = append(found, control.FindWritersAtStart(ctx, before, old, &spec)...)
+		}
+	}
 	found = append(found, control.FindTraefikConfigLosses(ctx, before, d.snapshot())...)
 	found = append(found, control.FindPoliciesLeftBehind(ctx, before, specs)...)
 	found = append(found, byHand.findReopened(deployed, specs)...)

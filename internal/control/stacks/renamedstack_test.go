@@ -118,3 +118,62 @@ func TestDockersClientHearsThatThePolicyStaysBehind(t *testing.T) {
 		t.Errorf("got %v and the warnings %q, want one on the policy", err, out.Warnings)
 	}
 }
+
+const noReplicas = `"Mode":{"Replicated":{"Replicas":0}}`
+
+// newStoppedShop returns a swarm in which shop_db is stopped, and store_db writes to its volume. It has begun to do so
+// after the stop if isTakenOver is true, and else before.
+func newStoppedShop(t *testing.T, isTakenOver bool) *twoStacks {
+	w, data := newEdgeSwarm(t), withVolume("shop_data", "")
+	w.put(store.Create(&cluster.Volume{ID: "d", Name: "shop_data", Owners: []string{"stack shop", "stack store"}}))
+	w.want(w.deploy(w.anna, "shop_db", data), "")
+	if !isTakenOver {
+		w.want(w.deploy(w.root, "store_db", data), "")
+	}
+
+	w.want(w.deploy(w.anna, "shop_db", data, noReplicas), "")
+	if isTakenOver {
+		w.want(w.deploy(w.root, "store_db", data), "")
+	}
+	w.put(store.Create(&cluster.Stack{ID: "store", IsProtected: true}))
+	return w
+}
+
+func TestAStoppedStacksOperatorCannotReachAVolumeThatWasTakenOver(t *testing.T) {
+	const refusal = "another stack writes to"
+	w, data := newStoppedShop(t, true), withVolume("shop_data", "")
+
+	w.want(w.deploy(w.anna, "shop_db", data), refusal)
+	w.want(w.deploy(w.anna, "shop_db", readingVolume("shop_data")), refusal)
+	w.want(w.deploy(w.anna, "shop_db", data, noReplicas, label("renews", "the stop")), refusal)
+	w.want(w.deploy(w.anna, "shop_peek", readingVolume("shop_data")), refusal)
+
+	peek := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop_peek", readingVolume("shop_data"))})
+	peek.Prune = true
+	w.want(errorOf(w.SubmitStack(w.anna, "shop", peek)), refusal)
+
+	w.want(w.deploy(w.anna, "shop_db", withVolume("shop_new", "")), "")
+}
+
+func TestAStoppedStackDoesNotStartOnAVolumeThatWasTakenOver(t *testing.T) {
+	const refusal = "shop_db would write to volume shop_data beside store_db"
+	w, data := newStoppedShop(t, true), withVolume("shop_data", "")
+	db := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop_db", data)})
+
+	w.wantOutcome(refusal, func() error { return w.deploy(w.root, "shop_db", data) })
+	w.wantOutcome(refusal, func() error { return errorOf(w.SubmitStack(w.root, "shop", db)) })
+
+	db.Allow = []string{shoalapi.AllowData}
+	w.want(errorOf(w.SubmitStack(w.root, "shop", db)), "")
+}
+
+func TestAStackThatSharesAVolumeStartsAgainWithAWarning(t *testing.T) {
+	w := newStoppedShop(t, false)
+	old, _ := w.store.Snapshot().ServiceByName("shop_db")
+	db := w.specWith("shop_db", withVolume("shop_data", ""))
+
+	warnings, err := w.Control.UpdateService(w.anna, "shop_db", old.Version.Index, db, control.UpdateOptions{})
+	if err != nil || !strings.Contains(fmt.Sprint(warnings), "would write to volume shop_data beside") {
+		t.Errorf("got %v and the warnings %q, want one on the other writer", err, warnings)
+	}
+}

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -318,7 +319,12 @@ func (p *project) edit(ctx context.Context, s swarm.Service, verb string, change
 
 		update := client.ServiceUpdateOptions{Version: found.Service.Version, Spec: found.Service.Spec}
 		change(&update.Spec)
-		_, err = p.cli.Client().ServiceUpdate(ctx, s.ID, update) // its warnings are the deploy's
+		result, err := p.cli.Client().ServiceUpdate(ctx, s.ID, update)
+		for _, warning := range result.Warnings {
+			if strings.HasSuffix(warning, shoalapi.SecondWriterRisk) { // the deploy has shown the others
+				fmt.Fprintln(p.cli.Err(), "WARNING:", daemon.Printable(warning))
+			}
+		}
 		if err == nil || try == maxEdits || !strings.Contains(err.Error(), "update out of sequence") {
 			return err
 		}

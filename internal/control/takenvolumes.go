@@ -1,0 +1,47 @@
+package control
+
+import (
+	"context"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+// FindWritersAtStart returns a loss for each service of another stack beside which old would write, if it is stopped
+// and spec starts it. A stopped service lets a renamed stack take its volume over, but keeps its own mount.
+func FindWritersAtStart(
+	ctx context.Context,
+	snap *store.Snapshot,
+	old *cluster.Service,
+	spec *swarm.ServiceSpec,
+) (found []losses.Loss) {
+	if !cluster.IsStopped(&old.Spec) || cluster.IsStopped(spec) {
+		return nil
+	}
+
+	view := visible.To(ctx)
+	for other := range store.List[*cluster.Service](snap) {
+		if other.Spec.Labels[cluster.LabelStack] != old.Spec.Labels[cluster.LabelStack] {
+			n := describeNeighbor(view, snap, other)
+			found = append(found, losses.CompareStart(&old.Spec, spec, n, old.WasStoppedBefore(other))...)
+		}
+	}
+	return found
+}
+
+// checkWritersAtStart judges the losses of [FindWritersAtStart] for the update of a single service.
+func checkWritersAtStart(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) ([]string, error) {
+	rules := losses.Rules{RefusesSevere: true}
+
+	var warnings []string
+	var judged []shoalapi.Loss
+	for _, loss := range FindWritersAtStart(ctx, snap, old, &s.Spec) {
+		warnings, judged = append(warnings, loss.Text), append(judged, rules.Judge(loss))
+	}
+	return warnings, rules.Refusal(s.Spec.Labels[cluster.LabelStack], judged, "If you mean it, deploy the stack with")
+}
