@@ -55,6 +55,9 @@ func (n *localNode) BackupImagesTo(ctx context.Context, place string) (id string
 		return "", err
 	}
 
+	ctx, stop := n.withLeadership(ctx)
+	defer stop()
+
 	id, err = swarmPlaces{n}.SaveImages(ctx, access, snap, restic.SwarmFile{})
 	if err != nil && !errdefs.IsNotFound(err) {
 		return "", errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("backup repository %s: %v", place, err))

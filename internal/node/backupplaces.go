@@ -33,10 +33,24 @@ func newBackupBackend(n *localNode) backupBackend {
 // resticCache returns the directory with which a listing reads only the snapshots that are new.
 func (n *localNode) resticCache() string { return filepath.Join(n.cfg.DataRoot, "restic-cache") }
 
+// withLeadership applies [restic.WithLeadership] to a request, which outlasts a change of leader, unlike a leader's job.
+func (n *localNode) withLeadership(ctx context.Context) (_ context.Context, stop func()) {
+	m := n.manager()
+	if m == nil {
+		return ctx, func() {}
+	}
+
+	leadership, stop := m.WhileLeading(ctx)
+	return restic.WithLeadership(ctx, leadership), stop
+}
+
 // contact runs work on a place within [httpapi.PlaceTimeout] and maxPlaceRequests.
 func (b backupBackend) contact(ctx context.Context, place string, work func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, httpapi.PlaceTimeout)
 	defer cancel()
+
+	ctx, stop := b.node.withLeadership(ctx)
+	defer stop()
 
 	select {
 	case b.running <- struct{}{}:

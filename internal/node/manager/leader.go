@@ -154,6 +154,16 @@ func (m *Manager) cancelOnLeaderChange(ctx context.Context, id string, abort con
 	}
 }
 
+// WhileLeading returns a context that ends soon after this manager has ceased to lead. The caller must call stop.
+func (m *Manager) WhileLeading(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stopWatching := m.cancelOnLeaderChange(ctx, m.cfg.NodeID, cancel)
+	return ctx, func() {
+		stopWatching()
+		cancel(nil)
+	}
+}
+
 // HandOver transfers leadership before a shutdown, which saves the swarm an election timeout. It does nothing on a
 // follower or a sole manager, and only logs a failure.
 func (m *Manager) HandOver(ctx context.Context) {

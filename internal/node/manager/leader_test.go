@@ -31,6 +31,18 @@ func TestAManagerThatEndsHandsOver(t *testing.T) {
 	}
 }
 
+func TestWhileLeadingEndsWithTheLeadership(t *testing.T) {
+	ms := newThreeManagers(t)
+	ctx, stop := ms[0].WhileLeading(t.Context())
+	defer stop()
+	if ctx.Err() != nil {
+		t.Fatal("the leader's context has ended at once")
+	}
+
+	ms[0].HandOver(t.Context())
+	waitUntil(t, "the context ends", func() bool { return ctx.Err() != nil })
+}
+
 // A manager without a quorum still accepts agent sessions, unless it has restarted and has only its last snapshot.
 func TestSessionBarrierWithoutLeader(t *testing.T) {
 	ms := newThreeManagers(t)

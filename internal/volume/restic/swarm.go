@@ -117,6 +117,16 @@ func prepareSwarm(ctx context.Context, access cluster.BackupAccess) error {
 // and two runs leave a configuration that the other's key cannot read.
 var initializing = semaphore.NewWeighted(1)
 
+var errLeadershipEnded = errors.New("the leader has changed before the repository was created: repeat the command")
+
+type leadershipKey struct{}
+
+// WithLeadership returns a context in which a repository is created only until leadership is done. The next leader may
+// begin to create the same one. Other work goes on.
+func WithLeadership(ctx, leadership context.Context) context.Context {
+	return context.WithValue(ctx, leadershipKey{}, leadership)
+}
+
 func (r *Repository) initializeIfMissing(ctx context.Context) error {
 	if err := r.probe(ctx); !errors.Is(err, errNoRepository) { // so a repository that hangs holds up no other
 		return err
@@ -129,6 +139,17 @@ func (r *Repository) initializeIfMissing(ctx context.Context) error {
 
 	if err := r.probe(ctx); !errors.Is(err, errNoRepository) {
 		return err
+	}
+
+	if leadership, isLimited := ctx.Value(leadershipKey{}).(context.Context); isLimited {
+		if leadership.Err() != nil {
+			return errLeadershipEnded
+		}
+
+		limited, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		defer context.AfterFunc(leadership, func() { cancel(errLeadershipEnded) })()
+		ctx = limited
 	}
 	return r.initialize(ctx)
 }

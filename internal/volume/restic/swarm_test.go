@@ -1,7 +1,10 @@
 package restic
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -130,4 +133,34 @@ func TestOnlyTheLeaderCreatesTheRepositoryForTheRecords(t *testing.T) {
 	}
 	must(t, save(false))
 	must(t, save(true))
+}
+
+func TestTheCreationOfARepositoryEndsWithTheLeadership(t *testing.T) {
+	leadership, depose := context.WithCancel(t.Context())
+	defer depose()
+
+	runs := 0
+	defer UseMock(func(ctx context.Context, cmd *exec.Cmd) error {
+		if !slices.Contains(cmd.Args, "init") {
+			return errors.New(noConfigPrefix + "no such file")
+		}
+
+		runs++
+		depose()
+		<-ctx.Done()
+		return ctx.Err()
+	})()
+
+	r, err := Open(accessTo(t.TempDir(), ""), "")
+	must(t, err)
+	defer r.Close()
+
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+
+	for range 2 { // the second attempt must not even begin
+		if err := r.initializeIfMissing(WithLeadership(ctx, leadership)); !errors.Is(err, errLeadershipEnded) || runs != 1 {
+			t.Fatalf("got %v after %d runs of init, want %q after one", err, runs, errLeadershipEnded)
+		}
+	}
 }
