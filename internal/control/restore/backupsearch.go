@@ -81,6 +81,16 @@ type savedVolume struct {
 	cluster.RestoreVolume
 }
 
+// HasBackupRepository reports whether `stack restore` has a repository to read, unless the user names one.
+func HasBackupRepository(snap *store.Snapshot) bool {
+	for p := range store.List[*cluster.BackupPlace](snap) {
+		if !p.Spec.Retired {
+			return true
+		}
+	}
+	return false
+}
+
 // newBackupSearch lists the named repository, or else all that take backups.
 func (h *History) newBackupSearch(
 	ctx context.Context,
@@ -116,8 +126,7 @@ func (h *History) newBackupSearch(
 	case len(s.backups) == 0 && point.From != "":
 		return nil, refusal("there is no backup repository %.70q: see 'shoal backup ls'", point.From)
 	case len(s.backups) == 0:
-		return nil, refusal("the swarm has no backup repository.\n"+
-			"To restore a checkpoint: shoal stack rollback --with-data %s", stack)
+		return nil, refusal("the swarm has no backup repository for stack %s.\n%s", stack, h.describeChoices())
 	}
 
 	slices.SortStableFunc(s.saved, func(a, b SavedState) int { return a.At.Compare(b.At) })

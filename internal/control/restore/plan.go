@@ -259,6 +259,8 @@ func checkRestorable(snap *store.Snapshot, v *cluster.Volume, move *cluster.Volu
 	host, isLost := homes.Hostname(snap, move.To), !isNew && homes.IsLost(snap, v)
 	isUp := func(node string) bool { return homes.IsUp(snap, node) }
 	switch {
+	case !isUp(move.To) && move.Source == cluster.SourceCheckpoint && !HasBackupRepository(snap):
+		return fmt.Errorf("its checkpoint is on %s, which is down.\nWait for it", host)
 	case !isUp(move.To) && move.Source == cluster.SourceCheckpoint:
 		return fmt.Errorf("its checkpoint is on %s, which is down.\nWait for it, or use 'shoal stack restore %s'",
 			host, move.Stack)

@@ -256,9 +256,11 @@ func (h *History) FindBackup(name string) *shoalapi.BackupPoint {
 // FindPoint returns the checkpoint or the set-aside data that a request chooses. A refusal lists the choices.
 func (h *History) FindPoint(r shoalapi.StackRestore) (*Point, error) {
 	if len(h.outcomes) == 0 && len(h.snap.StackServices(h.stack.ID)) == 0 {
-		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n"+
-			"Deploy a removed stack again to use its checkpoints. 'shoal stack restore %[1]s' reads its backups",
-			h.stack.ID)
+		advice := "Deploy a removed stack again to use its checkpoints"
+		if HasBackupRepository(h.snap) {
+			advice += ". 'shoal stack restore " + h.stack.ID + "' reads its backups"
+		}
+		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n%s", h.stack.ID, advice)
 	}
 
 	p, err := h.choosePoint(r)
@@ -315,13 +317,19 @@ func (h *History) describeChoices() string {
 	const maxListed = 8
 
 	var lines []string
+	hasRepository := HasBackupRepository(h.snap)
 	for _, e := range slices.Backward(h.Timeline()) {
-		if e.Kind != shoalapi.TimelineRevision && e.Kind != shoalapi.TimelineDeletedCheckpoint {
+		isUnreadable := e.Kind == shoalapi.TimelineBackup && !hasRepository
+		if e.Kind != shoalapi.TimelineRevision && e.Kind != shoalapi.TimelineDeletedCheckpoint && !isUnreadable {
 			lines = append(lines, "  "+e.Name+": "+e.Summary)
 		}
 	}
-	if len(lines) == 0 {
+
+	switch {
+	case len(lines) == 0 && hasRepository:
 		return "To go back to a backup: shoal stack restore " + h.stack.ID
+	case len(lines) == 0:
+		return "Shoal has no earlier data of this stack. To set up backups, see 'shoal docs backups'"
 	}
 
 	return fmt.Sprintf("Its newest restore points are:\n%s\nTo see their times: shoal stack history %s\n"+

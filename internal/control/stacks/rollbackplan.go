@@ -159,6 +159,8 @@ func (s *submission) describeLastingMigration(snap *store.Snapshot) string {
 	case restore.HasCheckpointOf(snap, s.stack, target):
 		return fmt.Sprintf("%sTo take the data back too: 'shoal stack rollback --with-data --to %d %s'",
 			warning, target, s.stack)
+	case !restore.HasBackupRepository(snap):
+		return warning + "It has no checkpoint, and the swarm has no backup repository"
 	}
 	return warning + "It has no checkpoint; to go back to a backup: 'shoal stack restore --at TIME " + s.stack + "'"
 }
