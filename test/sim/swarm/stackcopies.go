@@ -45,8 +45,12 @@ func (u *stackUser) noteCheckpoints(v verdict) {
 
 	hadRows := false
 	u.editData(func(d *appData) {
-		earlier := d.ledgers[rowsPath].rowsAt(v.began)
-		hadRows = earlier != "" && strings.HasPrefix(d.ledgers[rowsPath].rowsAt(time.Now()), earlier)
+		l := d.ledgers[rowsPath]
+		earlier := l.rowsAt(v.began)
+
+		// The ledger keeps deleted rows until a program has seen the empty volume, which also ends the agreement.
+		mayBeDeleted := slices.ContainsFunc(l.agreed, time.Time.IsZero)
+		hadRows = earlier != "" && strings.HasPrefix(l.rowsAt(time.Now()), earlier) && !mayBeDeleted
 	})
 	hasItsCode := func(p *appProcess) bool { return p.code == v.command.release.Code }
 	isNewProgram := slices.IndexFunc(u.listStarted(), hasItsCode) >= v.firstStart
