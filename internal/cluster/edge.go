@@ -88,8 +88,8 @@ type ClosedRoute struct {
 	WiderService string
 }
 
-// ClosedRouter is a router that has lost its load balancer outside a deploy, and would get another stack's of that name
-// without that stack's checks. The edge responds with 503 instead; see ADR 151.
+// ClosedRouter is a router that has lost its load balancer, and would get another stack's of that name without that
+// stack's checks. The edge responds with 503 instead; see ADR 151.
 type ClosedRouter struct {
 	// Service is the name of the service with the router, and Definer of the one that had the load balancer.
 	Service, Router, Balancer, Definer string

@@ -34,7 +34,7 @@ func (m *Manager) trackGuards(tx *store.Tx) error {
 	var networks []string
 	guards := edge.RemovedGuards
 	old, existed := events[i].Old.(*cluster.Service)
-	mayLoseBalancer := existed && !m.isDeploy && old.WantsEdge()
+	mayLoseBalancer := existed && old.WantsEdge()
 	if events[i].New == nil && !m.isDeploy {
 		if g, isGuard := doors.DescribeGuard(&old.Spec); isGuard {
 			guards, networks = append(slices.Clone(guards), g), cluster.SwarmNetworkIDs(&old.Spec.TaskTemplate)
@@ -58,7 +58,7 @@ func (m *Manager) trackGuards(tx *store.Tx) error {
 
 	routers := doors.KeepRoutersClosed(edge.ClosedRouters, specs, file)
 	if mayLoseBalancer {
-		routers = append(routers, doors.ListOrphanedRouters(&old.Spec, specs, file)...)
+		routers = append(routers, doors.ListOrphanedRouters(&old.Spec, specs, file, m.isDeploy)...)
 	}
 
 	if reflect.DeepEqual(guards, edge.RemovedGuards) && slices.Equal(routers, edge.ClosedRouters) {

@@ -14,10 +14,13 @@ import (
 
 // ListOrphanedRouters returns the routers that have used a load balancer of old, and get another stack's now that the
 // service is removed or changed, although they lack that stack's checks. specs and file are as for [KeepClosed].
+//
+// A deploy's plan covers the routers and load balancers of its own stack, so with isDeploy only third stacks count.
 func ListOrphanedRouters(
 	old *swarm.ServiceSpec,
 	specs map[string]swarm.ServiceSpec,
 	file map[string]*httproute.Middleware,
+	isDeploy bool,
 ) (closed []cluster.ClosedRouter) {
 	had := readRoutes(nil, map[string]swarm.ServiceSpec{old.Name: *old}).balancers
 	has := readRoutes(nil, map[string]swarm.ServiceSpec{old.Name: specs[old.Name]}).balancers
@@ -31,6 +34,9 @@ func ListOrphanedRouters(
 	now := readSwarm(specs, file)
 	then := now.join(readRoutes(nil, nil))
 	then.read(old.Name, *old)
+	isPlanned := func(service string) bool {
+		return isDeploy && now.asDefiner(service).Stack == old.Labels[cluster.LabelStack]
+	}
 
 	for _, service := range slices.Sorted(maps.Keys(specs)) {
 		for _, name := range slices.Sorted(maps.Keys(now.defs[service].Routers)) {
@@ -55,7 +61,11 @@ func ListOrphanedRouters(
 				Balancer: balancer,
 				Definer:  old.Name,
 			}
-			if lenders, isBack := now.findLenders(c); !isBack && now.compareWithLenders(c, lenders) == lacksChecks {
+			lenders, isBack := now.findLenders(c)
+			if isBack || isPlanned(service) || slices.ContainsFunc(lenders, isPlanned) {
+				continue
+			}
+			if now.compareWithLenders(c, lenders) == lacksChecks {
 				closed = append(closed, c)
 			}
 		}

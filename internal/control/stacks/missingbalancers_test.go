@@ -161,3 +161,39 @@ func TestAnOperatorsRemovalClosesARouter(t *testing.T) {
 		t.Errorf("got the problems %s, want advice that does not name the other stack", got)
 	}
 }
+
+func TestADeployLetsNoThirdStacksRouterFallToALoadBalancerWithoutItsChecks(t *testing.T) {
+	const port = "traefik.http.services.app.loadbalancer.server.port"
+
+	for name, c := range map[string]struct {
+		others, want string
+		next         []string
+	}{
+		"it drops the label": {others: "pay_app" + balancer + usesGate + narrowGate, want: "503"},
+		"it moves the label": {others: "wiki_web", next: []string{label(port, "82")}, want: "api_next"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newEdgeSwarm(t)
+			submit := func(app, next []string) {
+				guard := []string{
+					router("a", "rule", "Host(`api.test`)"), router("a", "service", "app"), router("a", "middlewares", "own"),
+					label("traefik.http.middlewares.own.ipallowlist.sourcerange", "10.0.0.0/24"),
+				}
+				w.want(errorOf(w.SubmitStack(w.root, "api", stackOf(
+					shoalapi.SubmittedService{Spec: w.specWith("api_next", next...)},
+					shoalapi.SubmittedService{Spec: w.specWith("api_app", app...)},
+					shoalapi.SubmittedService{Spec: w.specWith("api_web", guard...)},
+				))), "")
+			}
+
+			submit([]string{label(port, "81")}, nil)
+			w.want(w.takeStep("stg_web .routers.o.rule=Host(`stg.test`) .routers.o.service=app"), "")
+			w.want(w.takeStep(c.others), "")
+			submit(nil, c.next)
+
+			if got := w.listRouteTargets("stg.test"); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
+	}
+}
