@@ -5,6 +5,8 @@ import (
 	"context"
 	"reflect"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/doors"
@@ -79,6 +81,11 @@ func trackDoors(ctx context.Context, tx *store.Tx, e store.Event) error {
 		return nil
 	}
 
+	// A new service without endpoints opens and loses none, and can only bring back a former service.
+	if old == nil && !hasEndpointSettings(&s.Spec) && len(FormerServices(tx.Snapshot, stackName)) == 0 {
+		return nil
+	}
+
 	before, after := StackSpecs(tx.Snapshot, stackName), StackSpecs(tx.Snapshot, stackName)
 	delete(before, name)
 	if old != nil {
@@ -103,4 +110,8 @@ func trackDoors(ctx context.Context, tx *store.Tx, e store.Event) error {
 		tx.Write(store.Create(&cluster.Stack{ID: stackName, Former: former}))
 	}
 	return nil
+}
+
+func hasEndpointSettings(spec *swarm.ServiceSpec) bool {
+	return len(cluster.PortsOf(spec)) > 0 || len(cluster.ExposureOf(spec).Labels(cluster.AllOfAccess)) > 0
 }

@@ -209,3 +209,20 @@ func TestOnlyTheLastRemovedStacksAreRemembered(t *testing.T) {
 		}
 	})
 }
+
+// Docker's client creates a stack's services one by one, so a look at all of them would cost their square.
+func TestCreatingAServiceWithoutEndpointsCostsTheSameInALargeStack(t *testing.T) {
+	w, count := newEdgeSwarm(t), 0
+	create := func() {
+		count++
+		w.want(w.takeStep(fmt.Sprint("shop_worker", count)), "")
+	}
+
+	small := testing.AllocsPerRun(10, create)
+	for count < 500 {
+		create()
+	}
+	if large := testing.AllocsPerRun(10, create); large > 2*small {
+		t.Errorf("%.0f allocations among 500 services, and %.0f among 10", large, small)
+	}
+}
