@@ -119,14 +119,24 @@ func comparePath(old *service, target string, before, after *Inventory) (_ Loss,
 func (s storage) isWrittenVolume() bool { return s.isWritten && s.volume != "" }
 
 func (v *Inventory) writes(l location) bool {
-	for _, s := range v.services {
-		for _, d := range s.data {
-			if d.isWritten && d.location == l {
-				return true
-			}
+	return slices.ContainsFunc(v.services, func(s *service) bool { return s.writes(l) })
+}
+
+func (s *service) writes(l location) bool {
+	for _, d := range s.data {
+		if d.isWritten && d.location == l {
+			return true
 		}
 	}
 	return false
+}
+
+// hasWriterFor reports whether the named service only continues what its stack does at a location. Another service that
+// is stopped does not count, because a neighbor may have taken its data over. [CompareStart] checks its own start.
+func (v *Inventory) hasWriterFor(name string, l location) bool {
+	return slices.ContainsFunc(v.services, func(s *service) bool {
+		return s.writes(l) && (s.name == name || !s.isStopped())
+	})
 }
 
 // findSecondWriters finds the services that begin to write to the data of a leftover or of a neighbor, at the same
@@ -144,7 +154,7 @@ func findSecondWriters(before, after *Inventory) (found []Loss) {
 			}
 
 			isPerTask := strings.Contains(d.volume, "{{.Task.")
-			if !isPerTask && !before.writes(d.location) {
+			if !isPerTask && !before.hasWriterFor(s.name, d.location) {
 				found = append(found, findNeighborWriters(s, target, after.neighbors()...)...)
 			}
 		}
