@@ -267,18 +267,27 @@ func (p *project) findValuesWithoutFile(
 	return last, err
 }
 
-// findKeptWithoutFile returns the secrets that an earlier removal has kept, and whose files the folder still lacks.
+// findKeptWithoutFile returns the secrets that an earlier removal has kept, and whose files are still not at hand.
 func (p *project) findKeptWithoutFile(ctx context.Context) (last lastCopies, _ error) {
-	if !p.hasFolder() {
-		return last, nil
-	}
 	if exists, err := p.isDeployed(ctx); err != nil || exists {
 		return last, err
 	}
 
 	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
-	secrets, err := p.listSecretsWithoutFile(ctx, stored)
-	return lastCopies{secrets: secrets}, err
+	if p.hasFolder() {
+		secrets, err := p.listSecretsWithoutFile(ctx, stored)
+		return lastCopies{secrets: secrets}, err
+	}
+
+	// Every removal deletes the networks. So a stack that has one has only lost its services, and nothing was kept.
+	networks, err := p.cli.Client().NetworkList(ctx, client.NetworkListOptions{Filters: deployed.Filter(p.name)})
+	if err != nil || len(networks.Items) > 0 {
+		return last, err
+	}
+
+	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
+	isGenerated := func(s swarm.Secret) bool { return slices.Contains(stored.GeneratedSecrets, s.Spec.Name) }
+	return lastCopies{secrets: slices.DeleteFunc(secrets.Items, isGenerated)}, err
 }
 
 // keepsData reports whether a service can write to a named volume or to a host's folder.
