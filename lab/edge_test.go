@@ -258,13 +258,18 @@ func (el edgeLab) upgradeEdges(program string, hosts []int) {
 	}
 
 	for n, pid := range old {
-		el.waitFor(time.Minute, "the old edge exits", func(context.Context) error {
-			if _, err := os.Stat(fmt.Sprintf("/proc/%d", pid)); err == nil || el.edgePID(n) == pid {
-				return fmt.Errorf("process %d on node%d is not replaced", pid, n)
-			}
-			return nil
-		})
+		el.waitEdgeReplaced(n, pid)
 	}
+}
+
+// waitEdgeReplaced waits until host n has started another edge, and the one with that process ID has exited.
+func (el edgeLab) waitEdgeReplaced(n, pid int) {
+	el.waitFor(time.Minute, "the old edge exits", func(context.Context) error {
+		if _, err := os.Stat(fmt.Sprintf("/proc/%d", pid)); err == nil || el.edgePID(n) == pid {
+			return fmt.Errorf("process %d on node%d is not replaced", pid, n)
+		}
+		return nil
+	})
 }
 
 // logDelays logs how soon a new site has its certificate, and how soon a running task gets requests.
