@@ -259,6 +259,11 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 
+	if isStreamed := r.Body != nil && r.Body != http.NoBody && r.ContentLength <= 0; isStreamed {
+		r = r.WithContext(r.Context()) // a shallow copy
+		r.Body = newInterruptibleBody(l.ctx, r.Body)
+	}
+
 	return l.transport.RoundTrip(r)
 }
 

@@ -25,8 +25,9 @@ func (n *localNode) admitBuilds(next http.Handler) http.Handler {
 			return
 		}
 
+		// The body ends only after the response. Without this, every refusal from here on would wait for that end.
+		w.Header().Set("Connection", "close")
 		if err := n.admitBuild(r); err != nil {
-			w.Header().Set("Connection", "close") // or the answer would wait for the body's end
 			rpc.Respond(w, nil, err)
 			return
 		}

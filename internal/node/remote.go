@@ -84,7 +84,7 @@ func (n *localNode) routeToNodes(next http.Handler) http.Handler {
 			allowEarlyAnswer(w, proxy)
 		}
 
-		proxy.ServeHTTP(w, routed)
+		proxy.ServeHTTP(w, rpc.LeaveBodyOpen(routed))
 	})
 }
 

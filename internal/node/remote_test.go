@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,16 +61,33 @@ type testDaemon struct {
 
 	mu    sync.Mutex
 	links []net.Conn // outgoing connections
+
+	isMute atomic.Bool // what it writes to its links is lost
+}
+
+// lossyConn drops what is written while isMute is set.
+type lossyConn struct {
+	net.Conn
+	isMute *atomic.Bool
+}
+
+func (c lossyConn) Write(p []byte) (int, error) {
+	if c.isMute.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
 }
 
 func (d *testDaemon) dial(ctx context.Context, addr string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-	if err == nil {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.links = append(d.links, c)
+	if err != nil {
+		return nil, err
 	}
-	return c, err
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.links = append(d.links, c)
+	return lossyConn{c, &d.isMute}, nil
 }
 
 // closeLinks breaks the daemon's links. It will reconnect.

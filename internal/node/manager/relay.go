@@ -53,7 +53,7 @@ func (m *Manager) handleRelay(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := m.whileManager(r.Context())
 	defer cancel()
 
-	rpc.NewProxy(l, "/"+path).ServeHTTP(w, r.WithContext(ctx))
+	rpc.NewProxy(l, "/"+path).ServeHTTP(w, rpc.LeaveBodyOpen(r.WithContext(ctx)))
 }
 
 // relayPreviewCall passes a preview's call to its own address on to a node with the edge.

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"io"
 	"net/http"
 	"net/http/httputil"
 	"strings"
@@ -28,4 +29,12 @@ func NewProxy(transport http.RoundTripper, path string) *httputil.ReverseProxy {
 		ModifyResponse: ExplainBrokenStream,
 		ErrorHandler:   func(w http.ResponseWriter, _ *http.Request, err error) { RespondUnavailable(w, err.Error()) },
 	}
+}
+
+// LeaveBodyOpen returns r with a body that only the server closes. Closing it waits for its end, so a proxy that did so
+// would hold its error back from a client that sends until it has the response.
+func LeaveBodyOpen(r *http.Request) *http.Request {
+	r = r.WithContext(r.Context()) // a shallow copy
+	r.Body = io.NopCloser(r.Body)
+	return r
 }
