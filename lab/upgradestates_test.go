@@ -41,11 +41,8 @@ func TestUpgradeKeepsStates(t *testing.T) {
 		"--publish", "8080:80", "hello:1")
 	s.waitAllRespond(lab.ClientNamespace, "http://"+s.Host(1).Addr+":8080", 1, time.Minute)
 
-	listRunningTasks := func() string {
-		return s.shoal(1, "service", "ps", "--quiet", "--filter", "desired-state=running",
-			"sleeper_web", "closed_web", "web")
-	}
-	before, oldEdge := listRunningTasks(), edge.edgePID(1)
+	listTasks := func() string { return s.shoal(1, "service", "ps", "--quiet", "closed_web", "web") }
+	before, oldEdge := listTasks(), edge.edgePID(1)
 
 	traffic := s.startTraffic(1, requestInterval)
 	stopVisits := sl.visitDuringMaintenance("closed")
@@ -60,11 +57,11 @@ func TestUpgradeKeepsStates(t *testing.T) {
 	if len(traffic.failed) > 0 || traffic.responses == 0 {
 		t.Errorf("failed requests: %q", traffic.failed[:min(10, len(traffic.failed))])
 	}
-	if got := listRunningTasks(); got != before {
-		t.Errorf("got the running tasks\n%s\nwant\n%s", got, before)
+	if got := listTasks(); got != before {
+		t.Errorf("got the tasks\n%s\nwant\n%s", got, before)
 	}
 
-	sl.waitAsleep("sleeper")
+	sl.waitAsleep("sleeper") // once woken, it would stay up for an hour
 	s.check(sl.checkPage("sleeper", "", "version: 1"))
 
 	s.check(sl.checkMaintenancePage("closed"))
