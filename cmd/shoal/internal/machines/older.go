@@ -14,19 +14,25 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
-// firstWithLevel holds the first version that supports each feature level. Every release with files supports level 3.
+// firstWithLevel holds the first release that supports each feature level. Every release with files supports level 3.
+// A development build before that release may lack the level, or a part of it.
 var firstWithLevel = map[int]string{
-	cluster.Level4: "0.3.0-dev",
-	cluster.Level5: "0.4.0-dev",
-	cluster.Level6: "0.5.0-dev",
-	cluster.Level7: "0.6.0-dev",
-	cluster.Level8: "0.7.0-dev",
+	cluster.Level4: "0.3.0",
+	cluster.Level5: "0.4.0",
+	cluster.Level6: "0.5.0",
+	cluster.Level7: "0.6.0",
+	cluster.Level8: "0.7.0",
 }
 
 // featureLevel returns the highest level that the source's version supports, of those that this client knows.
 func (s *source) featureLevel() int {
+	if !isDowngrade(release.Version(), s.version) { // this client's level may have no release yet
+		return cluster.Level
+	}
+
 	highest := cluster.Level3
 	for level, first := range firstWithLevel {
 		if !isDowngrade(first, s.version) {

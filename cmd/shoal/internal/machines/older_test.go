@@ -53,8 +53,12 @@ func TestManagerGoesBackOnlyToAVersionOfTheSwarmsLevel(t *testing.T) {
 		isRefused bool
 	}{
 		{swarm.NodeRoleManager, 4, version020, true},
-		{swarm.NodeRoleManager, 4, "0.3.0-dev.7+abc", false},
+		{swarm.NodeRoleManager, 4, "0.3.0", false},
 		{swarm.NodeRoleManager, 5, "0.3.0", true},
+		{swarm.NodeRoleManager, 5, "0.5.0-dev.2+07d73c82", false},
+		{swarm.NodeRoleManager, 6, "0.5.0-dev.2+07d73c82", true},
+		{swarm.NodeRoleManager, 6, "0.6.0-dev.0+1b1f82a9", false},
+		{swarm.NodeRoleManager, 7, "0.6.0-dev.0+1b1f82a9", true},
 		{swarm.NodeRoleManager, cluster.Level, release.Version(), false},
 		{swarm.NodeRoleManager, 3, version020, false},
 		{swarm.NodeRoleManager, 0, version020, false},
