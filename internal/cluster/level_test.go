@@ -24,6 +24,7 @@ var releasedLevels = map[int]string{
 	Level5: "d59bea29974f0a6add84b0143ded047d0013c63ac01b5009c59f15b32cdbfe9c",
 	Level6: "d34b22411d297cb905e27e54c68306e5d812188d0ad028419d13e492e0001630",
 	Level7: "3a1a706ecac5c8729b7c1e82797553271e1b3970f5910bd15afc97add49aa551",
+	Level8: "8011fd670923d2cbf29f138c32c1bef0650e8908c3ad6f9d181259d79850b116",
 }
 
 func levelFile(level int) string { return fmt.Sprintf("testdata/levels/%d.txt", level) }
