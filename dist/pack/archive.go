@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/klauspost/compress/flate"
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zip"
 	"github.com/klauspost/compress/zstd"
@@ -36,15 +37,23 @@ func (p *packer) writeArchive(file string, entries []entry) (err error) {
 	case ".zip":
 		return p.writeZip(f, entries)
 	case ".gz":
-		compressor = gzip.NewWriter(f)
+		compressor, err = gzip.NewWriterLevel(f, p.deflateLevel())
 	default:
 		compressor, err = zstd.NewWriter(f, p.zstdOptions()...)
-		if err != nil {
-			return err
-		}
+	}
+	if err != nil {
+		return err
 	}
 
 	return errors.Join(p.writeTar(compressor, entries), compressor.Close())
+}
+
+func (p *packer) deflateLevel() int {
+	if p.fast {
+		return flate.BestSpeed
+	}
+
+	return flate.BestCompression
 }
 
 func (p *packer) zstdOptions() []zstd.EOption {
@@ -83,6 +92,10 @@ func (p *packer) writeTar(w io.Writer, entries []entry) error {
 
 func (p *packer) writeZip(w io.Writer, entries []entry) error {
 	archive := zip.NewWriter(w)
+	archive.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) {
+		return flate.NewWriter(w, p.deflateLevel())
+	})
+
 	for _, e := range entries {
 		header := &zip.FileHeader{Name: e.name, Method: zip.Deflate, Modified: p.modTime}
 		header.SetMode(e.mode)

@@ -203,19 +203,28 @@ func (p *packer) listContents(t target, format release.Format) ([]entry, error) 
 	return append(entries, p.manuals...), nil
 }
 
-// listPrograms returns an entry for each program in cmd that machines get. The client is first, so that `shoal up`
-// finds it without unpacking the rest.
+// firstPrograms begin an archive. The client is first, so that `shoal up` finds it without unpacking the rest. Each of
+// the others has much of the same code as the one before it, which zstd finds only within [zstdWindow].
+var firstPrograms = []string{"shoal", "shoald", "shoal-buildkit"}
+
+// listPrograms returns an entry for each program in cmd that machines get.
 func (p *packer) listPrograms(t target) ([]entry, error) {
 	dirs, err := os.ReadDir("cmd")
 	if err != nil {
 		return nil, err
 	}
 
-	entries := []entry{programEntry("bin/shoal", p.programPath(t, "shoal"))}
+	names := slices.Clone(firstPrograms)
 	for _, d := range dirs {
-		if d.IsDir() && d.Name() != "internal" && !slices.Contains(t.clientNames(), d.Name()) {
-			entries = append(entries, programEntry("bin/"+d.Name(), p.programPath(t, d.Name())))
+		isForMachines := d.IsDir() && d.Name() != "internal" && !slices.Contains(t.clientNames(), d.Name())
+		if isForMachines && !slices.Contains(names, d.Name()) {
+			names = append(names, d.Name())
 		}
+	}
+
+	var entries []entry
+	for _, name := range names {
+		entries = append(entries, programEntry("bin/"+name, p.programPath(t, name)))
 	}
 
 	return entries, nil
