@@ -19,7 +19,12 @@ type interruptibleBody struct {
 
 func newInterruptibleBody(link context.Context, source io.ReadCloser) *interruptibleBody {
 	reader, writer := io.Pipe()
-	return &interruptibleBody{link: link, source: source, reader: reader, writer: writer}
+	return &interruptibleBody{
+		link:   link,
+		source: source,
+		reader: reader,
+		writer: writer,
+	}
 }
 
 func (b *interruptibleBody) Read(p []byte) (int, error) {
