@@ -172,7 +172,7 @@ test-ci: ci-tools ## also the race detector, all foreign clients and the rarer p
 
 # The releases from which the long tests upgrade, as VERSION=COMMIT. 07d73c82, soon after 0.4.0, counts as one.
 RELEASES       = 0.1.0=e2472d3d 0.2.0=c7b18bf9 0.3.0=3f53b719 0.4.0=246dd6cd 07d73c82=07d73c82 0.5.0=60ca0bc9
-RELEASES      += 0.6.0=9f68fd6f
+RELEASES      += 0.6.0=9f68fd6f 0.7.0=f05c0e33
 RELEASE_CLONES = $(foreach r,$(RELEASES),bin/releases/$(firstword $(subst =, ,$r)))
 
 # Every test at its full size. A stopped run resumes on the same commit.

@@ -59,6 +59,8 @@ func TestManagerGoesBackOnlyToAVersionOfTheSwarmsLevel(t *testing.T) {
 		{swarm.NodeRoleManager, 6, "0.5.0-dev.2+07d73c82", true},
 		{swarm.NodeRoleManager, 6, "0.6.0-dev.0+1b1f82a9", false},
 		{swarm.NodeRoleManager, 7, "0.6.0-dev.0+1b1f82a9", true},
+		{swarm.NodeRoleManager, 8, "0.7.0-dev.4+dd0e3492", true},
+		{swarm.NodeRoleManager, 8, "0.7.0", false},
 		{swarm.NodeRoleManager, cluster.Level, release.Version(), false},
 		{swarm.NodeRoleManager, 3, version020, false},
 		{swarm.NodeRoleManager, 0, version020, false},
