@@ -149,7 +149,7 @@ func (u *stackUser) checkHandChanges(v verdict) {
 			return command == byDeploy && f.path == pathImage && parseBuild(c.value) == in.release.Code
 		})
 		u.checkCommand(command, v.state)
-		u.checkPlan(command, in.printed())
+		u.checkPlan(command, v.state, in.printed())
 	case command == byDeploy && v.state.isLive() && !u.app.hasAny(pausesOnFailure, swarmFile):
 		u.checkCommand(byAutomaticRollback, v.state)
 	case command == "" && !in.is("service", "compose", "stack rm", "env"):
@@ -417,13 +417,18 @@ func (u *stackUser) checkNothingChanged(event string, before stackState) {
 }
 
 // checkPlan checks that a command's output names each change by hand, and says truly whether the command keeps it.
-func (u *stackUser) checkPlan(command stackCommand, output string) {
+func (u *stackUser) checkPlan(command stackCommand, before stackState, output string) {
 	if u.memory.hasUnknownChanges {
 		return
 	}
 
 	after := u.readState()
 	for f, c := range u.memory.byHand {
+		// A restore has gone back to a revision with the same value, so the service no longer differs from it.
+		if before.isLive() && before.latestSpecs[f] == c.value {
+			continue
+		}
+
 		// As in Docker, `stack deploy` keeps the image of a service whose file has not changed. Its revision then has
 		// it.
 		if u.app.has(swarmFile) && f.path == pathImage && after.latestSpecs[f] == c.value {
