@@ -1,9 +1,9 @@
 // Command testrun runs the repository's tests at one of four speeds, and counts the results. The Makefile calls it;
 // docs/internals/testing.md describes the speeds.
 //
-// The lab's tests mostly wait. So each gets a lab of its own, and several run at once, beside the other packages. Test
-// files tagged !race get a job of their own, because large synctest bubbles crash under the race detector before
-// Go 1.27.
+// The lab's tests mostly wait. So each gets a lab of its own, and several run at once, beside the other packages. Tests
+// that cannot have the race detector get a job of their own: those of files tagged !race, and before Go 1.27 those
+// that start a synctest bubble.
 //
 // Each leaf test or subtest counts once. A package that fails to build or crashes counts as one failure. The last
 // line of output is "N passed, N failed, N skipped". The exit code is 1 if anything failed or nothing ran.
@@ -17,6 +17,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
@@ -103,7 +104,7 @@ func run(ctx context.Context, c *counter, o options) error {
 		fmt.Printf("The changes since %s can affect: %s\n", base, pattern)
 	}
 
-	s.race = hasCompiler(ctx)
+	s.race, s.raceInBubbles = hasCompiler(ctx), canRaceInBubbles(runtime.Version())
 	if !s.race && speed != usual {
 		fmt.Println("The race detector needs a C compiler and there is none: running without it.")
 	}

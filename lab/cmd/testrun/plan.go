@@ -33,6 +33,8 @@ type suite struct {
 	shards   shardList
 	affected []affectedTests
 	race     bool // the race detector is available
+
+	raceInBubbles bool // it also works in synctest bubbles
 }
 
 // job is one run of a package's test program.
@@ -111,7 +113,7 @@ func (s suite) planJobs(speed, run string) ([]job, error) {
 			})
 			jobs = append(jobs, splitLab(j, tests, below, pages)...)
 		} else if len(tests) > 0 {
-			jobs = append(jobs, splitByRace(j, tests, below)...)
+			jobs = append(jobs, s.splitByRace(j, tests, below)...)
 		}
 
 		jobs = append(jobs, planAlone(p, alone, below)...)
@@ -181,9 +183,14 @@ func splitLab(whole job, tests []string, below string, pages []string) []job {
 	return jobs
 }
 
-// splitByRace gives the tests that a race build leaves out a job of their own.
-func splitByRace(whole job, tests []string, below string) []job {
-	noRace := filter(tests, func(name string) bool { return slices.Contains(whole.pkg.noRace, name) })
+// splitByRace gives the tests that cannot have the race detector a job of their own.
+func (s suite) splitByRace(whole job, tests []string, below string) []job {
+	bubbles := filter(tests, func(name string) bool {
+		return !s.raceInBubbles && slices.Contains(whole.pkg.bubbles, name)
+	})
+	noRace := filter(tests, func(name string) bool {
+		return slices.Contains(whole.pkg.noRace, name) || slices.Contains(bubbles, name)
+	})
 	if !whole.race || len(noRace) == 0 {
 		whole.tests = tests
 		return []job{whole}
@@ -197,6 +204,8 @@ func splitByRace(whole job, tests []string, below string) []job {
 		return []job{plain}
 	}
 
+	// The race build has the bubbles too. They lead, because -skip heeds the first match.
+	whole.skip = strings.Trim(matchExactly(bubbles...)+"|"+whole.skip, "|")
 	return []job{whole, plain}
 }
 

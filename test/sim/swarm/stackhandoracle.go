@@ -424,7 +424,7 @@ func (u *stackUser) checkPlan(command stackCommand, before stackState, output st
 
 	after := u.readState()
 	for f, c := range u.memory.byHand {
-		// A restore has gone back to a revision with the same value, so the service no longer differs from it.
+		// A change by hand is a difference from the live revision. That one can have caught up, as after a restore.
 		if before.isLive() && before.latestSpecs[f] == c.value {
 			continue
 		}
