@@ -103,10 +103,12 @@ func decodeHooks(text string) (hooks []Hook, err error) {
 	err = decoder.Decode(&hooks)
 
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		if wrong.Field == "" {
+		// From Go 1.27, the path begins with the hook's index in the list.
+		field := strings.TrimLeft(wrong.Field, "0123456789.")
+		if field == "" {
 			return nil, fmt.Errorf("unexpected %s", wrong.Value)
 		}
-		return nil, fmt.Errorf("unexpected %s in %s", wrong.Value, wrong.Field)
+		return nil, fmt.Errorf("unexpected %s in %s", wrong.Value, field)
 	}
 	if err != nil {
 		return nil, errors.New(strings.TrimPrefix(err.Error(), "json: "))
