@@ -164,3 +164,9 @@ func FindRestoredStack(o cluster.Object) (stack string) {
 func IsEntry(s *cluster.Service) bool {
 	return s.WantsEdge() || (len(cluster.PublishedTargets(&s.Spec)) > 0 && len(s.Dependencies()) > 0)
 }
+
+// MayHaveVisitors reports whether a visitor may still send a request to a running task of the service, or wait for its
+// answer. A task is released once the edge's requests have ended, but its node then waits for those at its ports.
+func MayHaveVisitors(s *cluster.Service, t *cluster.Task) bool {
+	return IsEntry(s) && (t.WantsToRun() || t.Draining() || len(cluster.PublishedTargets(&s.Spec)) > 0)
+}

@@ -99,9 +99,7 @@ func listServedPorts(snap *store.Snapshot, stack string) map[string][]uint16 {
 func mayHaveRequests(snap *store.Snapshot, stack string) bool {
 	for _, s := range snap.StackServices(stack) {
 		for t := range snap.TasksByService(s.ID) {
-			// A task is released once the edge's requests have ended, but its node then waits for those at its ports.
-			mayBeAnswering := t.WantsToRun() || t.Draining() || len(cluster.PublishedTargets(&s.Spec)) > 0
-			if intent.IsEntry(s) && snap.MayBeRunning(t) && mayBeAnswering {
+			if snap.MayBeRunning(t) && intent.MayHaveVisitors(s, t) {
 				return true
 			}
 		}

@@ -168,6 +168,8 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 		return "its node is gone"
 	case n.IsDownFor(t.ID):
 		return "its node is down"
+	case b.waitsForEntry(t):
+		return ""
 	case homes.StopsForMove(b.snap, t):
 		return "its data moves"
 	case t.IsStep(), homes.StaysForCopy(b.snap, b.svc, t): // a migration is better finished than interrupted

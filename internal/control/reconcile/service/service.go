@@ -37,7 +37,8 @@
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
 // (replace.go) on them. update.go paces rollouts, and canary.go the trial before one; writers.go keeps two tasks of a
 // slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node, and
-// handover.go one whose successor is not prepared; relocate.go, side.go and takeback.go cover special cases.
+// handover.go one whose successor is not prepared; moveorder.go stops a proxy before its backend; relocate.go, side.go
+// and takeback.go cover special cases.
 // hostname.go and keptfiles.go say what a new task inherits from the previous one. gap.go lets connections wait while
 // a service has no ready task, and sleep.go stops and starts the replicas of an idle stack.
 package service
@@ -129,7 +130,7 @@ func ownKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			t = old
 		}
 
-		return []reconcile.Key{reconcile.Key(t.ServiceID)}
+		return append(movingWithKeys(snap, t), reconcile.Key(t.ServiceID))
 	case cluster.KindVolume:
 		return volumeUsers(snap, e)
 	case cluster.KindStack:

@@ -169,7 +169,7 @@ func (b *planBuilder) stepLimit(m *move) time.Duration {
 		expected = max(expected, 2*v.Reports[m.To].Pause)
 	}
 	for _, t := range b.tasksAtHome(m) {
-		expected = max(expected, reconcile.LongestStop(t))
+		expected = max(expected, 2*reconcile.LongestStop(t)) // a proxy stops first, and then its backend
 	}
 	return stepTimeout + expected
 }
