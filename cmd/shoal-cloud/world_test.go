@@ -255,6 +255,7 @@ func (w *world) run(c command, f *fault) (cloud.Report, error) {
 	}()
 	defer func() {
 		in.Close()
+		out.Close() // these pipes have no buffer, and the last response's line end may be unread
 		<-served
 	}()
 
