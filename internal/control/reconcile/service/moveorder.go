@@ -15,13 +15,26 @@ import (
 // waitsForEntry reports whether a task whose data moves has to run on, because a proxy that moves with it may still
 // pass it a request. That request could not wait for the next task, which starts only after the proxy has stopped.
 func (b *planBuilder) waitsForEntry(t *cluster.Task) bool {
-	if t.Status.State != swarm.TaskStateRunning || intent.IsEntry(b.svc) {
+	if t.Status.State != swarm.TaskStateRunning {
 		return false
 	}
 
 	return slices.ContainsFunc(listMovingWith(b.snap, t), func(other *cluster.Task) bool {
 		svc, exists := store.Get[*cluster.Service](b.snap, other.ServiceID)
-		return exists && b.snap.MayBeRunning(other) && intent.MayHaveVisitors(svc, other)
+		return exists && b.snap.MayBeRunning(other) && intent.MayHaveVisitors(svc, other) && b.isBehind(svc)
+	})
+}
+
+// isBehind reports whether an entry of the stack may pass requests to the service. Between two entries only a
+// dependency shows that. Dependencies have no cycles, so no two services wait for each other.
+func (b *planBuilder) isBehind(entry *cluster.Service) bool {
+	if entry.ID == b.svc.ID {
+		return false
+	}
+
+	return !intent.IsEntry(b.stored) || slices.ContainsFunc(entry.Dependencies(), func(d cluster.Dependency) bool {
+		target, exists := b.snap.ResolveDependency(entry, d)
+		return exists && target.ID == b.svc.ID
 	})
 }
 
