@@ -268,8 +268,6 @@ func TestMirrorsFallBack(t *testing.T) {
 	server, _, _ := newCertificate(t, &authority, "registry-1.docker.io")
 	hub := fx.tlsRegistry(t, counted("hub", &authRegistry{inner: hubStore}),
 		&tls.Config{Certificates: []tls.Certificate{server}})
-	down := httptest.NewServer(nil)
-	down.Close()
 	empty := httptest.NewServer(counted("empty", registry.New(quiet)))
 	defer empty.Close()
 	portal := httptest.NewServer(counted("portal", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -281,6 +279,8 @@ func TestMirrorsFallBack(t *testing.T) {
 		_, _ = io.WriteString(w, "<html>welcome to the hotel</html>")
 	})))
 	defer portal.Close()
+	down := httptest.NewServer(nil) // last, or another of these servers could get its port
+	down.Close()
 	img, err := testImage("of the hub")
 	if err != nil {
 		t.Fatal(err)
