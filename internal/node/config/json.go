@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode/utf16"
@@ -40,6 +41,9 @@ func toUTF8(data []byte) []byte {
 	return bytes.TrimPrefix(data, []byte("\ufeff"))
 }
 
+// listIndex matches the position in a list, which a field's path has from Go 1.27. The line and column say the same.
+var listIndex = regexp.MustCompile(`\.\d+\b`)
+
 // explainJSONError returns the position and cause of an error from decoding data as a Config.
 func explainJSONError(data []byte, err error) error {
 	var syntax *json.SyntaxError
@@ -52,7 +56,8 @@ func explainJSONError(data []byte, err error) error {
 	if errors.As(err, &mismatch) {
 		subject := "the configuration"
 		if mismatch.Field != "" {
-			subject = fmt.Sprintf("%q", strings.TrimPrefix(mismatch.Field, "ContainerDefaults."))
+			key := listIndex.ReplaceAllString(strings.TrimPrefix(mismatch.Field, "ContainerDefaults."), "")
+			subject = fmt.Sprintf("%q", key)
 		}
 
 		cause := fmt.Sprintf("%s needs %s here, not this %s", subject, describeType(mismatch.Type), mismatch.Value)
@@ -78,7 +83,12 @@ func explainSyntax(data []byte, err *json.SyntaxError) (offset int, cause string
 		return len(bytes.TrimRight(data, jsonSpace)), "the file ends too early: close every bracket and quote"
 	}
 
+	// From Go 1.27, the error points to the character's last byte.
 	offset = int(err.Offset) - 1
+	for offset > 0 && !utf8.RuneStart(data[offset]) {
+		offset--
+	}
+
 	found, _ := utf8.DecodeRune(data[offset:])
 	before := bytes.TrimRight(data[:offset], jsonSpace)
 	switch {
