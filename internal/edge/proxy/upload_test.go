@@ -219,6 +219,12 @@ func TestEdgePassesWhatAPortPasses(t *testing.T) {
 	e.eachVersion(func(version int, client *http.Client, url string) {
 		for seed := range seeds {
 			c := drawTransfer(rand.New(rand.NewPCG(seed, 0)))
+			if version == 1 && c.expects {
+				// From Go 1.26.11 and 1.27, the server begins no response to such a request while a read of its body
+				// waits. The reference names that limit.
+				c.pauseAt = -1
+			}
+
 			want := c.sendByHand(task.addr) + "; the task: " + task.next()
 			checkText(t, "the direct connection", want, fmt.Sprintf("the task: %d bytes", c.size))
 
