@@ -184,6 +184,7 @@ FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES=
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 FULL_SIZE += SHOAL_WALK=all
 
+test-long: export GOTOOLCHAIN = $(RELEASE_GO)
 test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea bin/traefik bin/docker-testing $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)' \
