@@ -25,10 +25,42 @@ func stoppedServices(snap *store.Snapshot, e store.Event) (keys []reconcile.Key)
 	return keys
 }
 
+// backendKeys returns the services that a restore may have left running until the task has stopped.
+func backendKeys(snap *store.Snapshot, t *cluster.Task) (keys []reconcile.Key) {
+	svc, exists := store.Get[*cluster.Service](snap, t.ServiceID)
+	if !exists || snap.StackOf(svc).ActiveRestore() == nil {
+		return nil
+	}
+
+	for _, d := range svc.Dependencies() {
+		if backend, exists := snap.ResolveDependency(svc, d); exists {
+			keys = append(keys, reconcile.Key(backend.ID))
+		}
+	}
+	return keys
+}
+
+// waitsForProxy reports whether a proxy of the stack may still pass a request to the service. A restore stops both
+// first if both have visitors, and that request would then fail.
+func (b *planBuilder) waitsForProxy() bool {
+	for _, other := range b.snap.StackServices(b.stored.Spec.Labels[cluster.LabelStack]) {
+		for t := range b.snap.TasksByService(other.ID) {
+			if b.snap.MayBeRunning(t) && intent.MayHaveVisitors(other, t) && b.isBehind(other) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // stopForRestore empties the service's slots, as scaling to zero would. So they are filled again later, whatever the
 // restart policy. A slot whose work is finished keeps its tasks, or a job or a migration would run a second time.
 func (b *planBuilder) stopForRestore() {
 	const reason = "its stack's data is being restored"
+
+	if intent.IsEntry(b.stored) && b.waitsForProxy() {
+		return
+	}
 
 	for t := range b.snap.SideTasks(b.svc.ID) {
 		if t.WantsToRun() {

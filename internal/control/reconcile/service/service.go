@@ -130,7 +130,7 @@ func ownKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 			t = old
 		}
 
-		return append(movingWithKeys(snap, t), reconcile.Key(t.ServiceID))
+		return append(slices.Concat(movingWithKeys(snap, t), backendKeys(snap, t)), reconcile.Key(t.ServiceID))
 	case cluster.KindVolume:
 		return volumeUsers(snap, e)
 	case cluster.KindStack:
@@ -158,6 +158,7 @@ func ownKeys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 				seen[t.ServiceID] = true
 				keys = append(keys, reconcile.Key(t.ServiceID))
 			}
+			keys = append(keys, backendKeys(snap, t)...) // nobody waits for a proxy whose node is down
 		}
 
 		return keys
