@@ -144,6 +144,8 @@ func (u *stackUser) checkHandChanges(v verdict) {
 		u.memory.hasUnknownChanges = true
 	case in.has("--dry-run"), in.role == asViewer, in.err != nil && command != "" && !v.hasNewRevision():
 		u.checkNothingChanged("a refusal or a dry run", v.state)
+	case command == byVariable && v.state.lastLive.ID == "": // the value is only stored, and there is no plan
+		u.checkNothingChanged("a change of a variable without a live revision", v.state)
 	case in.err == nil && command != "":
 		maps.DeleteFunc(u.memory.byHand, func(f field, c handChange) bool { // the file has that image now
 			return command == byDeploy && f.path == pathImage && parseBuild(c.value) == in.release.Code
