@@ -152,6 +152,7 @@ var limits = []limit{
 	{"docs", nil},
 	{"docs/generate", []string{"internal/api/httpapi", "internal/api/httpapi/openapi", "internal/cluster"}},
 	{"test/need", nil},
+	{"test/seed", nil},
 	{"test/exposure", nil}, // its oracle shares no code with the product
 	{"test/mounttest", []string{"test/need"}},
 	{"test/firewalls", []string{"test/need"}},

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"fmt"
 	"os"
 	"testing"
 
@@ -11,8 +10,8 @@ import (
 	"shoal.dev/shoal/test/sim/swarm"
 )
 
-// TestNoEditOpensAnEndpointUnsaid runs the property test of package exposure. The flags -stacks.first and -stacks.seeds
-// choose other seeds.
+// TestNoEditOpensAnEndpointUnsaid runs the property test of package exposure. SHOAL_SEED and -stacks.seeds choose
+// other seeds.
 func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
 	const versions = 12
 
@@ -28,12 +27,12 @@ func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
 
 	var counts exposure.Counts
 	client := newSimulatedClient(t)
-	for seed := *firstSeed; seed < *firstSeed+count; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { counts.Add(swarm.CheckExposure(t, client, seed, versions)) })
-	}
+	hasPlayedAll := playSeeds(t, count, func(t *testing.T, seed uint64) {
+		counts.Add(swarm.CheckExposure(t, client, seed, versions))
+	})
 
 	t.Logf("%+v", counts)
-	if count >= 4 && min(counts.Opened, counts.RefusedByProtection, counts.RefusedToOperator) == 0 {
+	if hasPlayedAll && count >= 4 && min(counts.Opened, counts.RefusedByProtection, counts.RefusedToOperator) == 0 {
 		t.Errorf("got %+v, want seeds that try each rule", counts)
 	}
 }

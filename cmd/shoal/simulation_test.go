@@ -10,12 +10,10 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"strconv"
 	"sync"
 	"syscall"
 	"testing"
@@ -30,56 +28,34 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/test/seed"
 	"shoal.dev/shoal/test/sim/swarm"
 )
 
 var (
-	firstSeed = flag.Uint64("stacks.first", 1, "the first seed of TestRandomHistories")
-	seedCount = flag.Uint64("stacks.seeds", 0, "how many seeds it runs, in place of those that SHOAL_WALK chooses")
+	seedCount = flag.Uint64("stacks.seeds", 0, "how many seeds to play, from SHOAL_SEED or else from 1")
 	shrinks   = flag.Bool("stacks.shrink", true, "shrink a failing history of the walk or of a seed")
 	traces    = flag.Bool("stacks.trace", false, "with -v, also print the trace of a history that passes")
 )
 
 const (
 	historiesDir = "testdata/histories"
-	// ciShares is the number of shares of the walk, of which CI takes one. Without SHOAL_WALK, a test takes one of
-	// sampleShares.
+	// ciShares is the number of shares of the walk, of which CI always takes the first. Without SHOAL_WALK, a test
+	// takes the first of sampleShares.
 	ciShares, sampleShares = 20, 250
 	// ciSeeds is how many random histories CI plays.
 	ciSeeds = 10
 )
 
-// newSimulation returns a simulation that excuses the known faults.
 func newSimulation(t *testing.T) swarm.Simulation {
-	known, err := swarm.ReadKnownFaults(os.DirFS(filepath.Join(historiesDir, "known")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return swarm.Simulation{Client: newSimulatedClient(t), Known: known, Traces: *traces}
+	return swarm.Simulation{Client: newSimulatedClient(t), Traces: *traces}
 }
 
-// newExploration returns a simulation for histories that nobody has chosen. A race that one of them meets once in CI is
-// listed, but does not hold up a change that has nothing to do with it.
+// newExploration returns a simulation for histories that nobody has written, and which therefore shrink if they fail.
 func newExploration(t *testing.T) swarm.Simulation {
 	s := newSimulation(t)
-	s.Shrinks, s.SkipsRaces = *shrinks, os.Getenv("SHOAL_WALK") == "share"
+	s.Shrinks = *shrinks
 	return s
-}
-
-// hashFiles returns a number that changes with each commit. It is that of the commit's files, so that a rebase or a
-// merge which changes nothing repeats the same run.
-func hashFiles(t *testing.T) uint64 {
-	out, err := exec.CommandContext(t.Context(), "git", "rev-parse", "HEAD^{tree}").Output()
-	if err != nil {
-		t.Logf("taking the first share, since this is no Git clone: %v", err)
-		return 0
-	}
-
-	n, err := strconv.ParseUint(string(out[:8]), 16, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
 }
 
 func TestWalk(t *testing.T) {
@@ -89,7 +65,7 @@ func TestWalk(t *testing.T) {
 	case "all":
 		share.Of = 1
 	case "share":
-		share = swarm.WalkShare{Index: hashFiles(t) % ciShares, Of: ciShares}
+		share.Of = ciShares
 	default:
 		if _, err := fmt.Sscanf(size, "%d/%d", &share.Index, &share.Of); err != nil || share.Index >= share.Of {
 			t.Fatalf("SHOAL_WALK is %q, want all, share, or a share from 0/N to N-1/N", size)
@@ -101,22 +77,33 @@ func TestWalk(t *testing.T) {
 }
 
 func TestRandomHistories(t *testing.T) {
-	first, count := *firstSeed, *seedCount
+	count := *seedCount
 	switch size := os.Getenv("SHOAL_WALK"); {
 	case count > 0:
 	case size == "share":
-		first, count = hashFiles(t), ciSeeds
+		count = ciSeeds
 	case size == "all":
 		count = 10 * ciSeeds
 	default:
 		count = 2
 	}
 
-	t.Logf("To repeat this: go test ./cmd/shoal -run RandomHistories -stacks.first=%d -stacks.seeds=%d", first, count)
-	s := newExploration(t)
-	for seed := first; seed < first+count; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { s.CheckRandomHistory(t, seed) })
+	playSeeds(t, count, newExploration(t).CheckRandomHistory)
+}
+
+// playSeeds runs a subtest for each of count seeds, and reports whether all of them have run to their end.
+func playSeeds(t *testing.T, count uint64, play func(t *testing.T, seed uint64)) (hasPlayedAll bool) {
+	first, test := seed.First(t), t.Name()
+
+	var played uint64
+	for n := first; n < first+count; n++ {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			t.Logf("To repeat this seed: SHOAL_SEED=%d go test ./cmd/shoal -run %s -stacks.seeds=1", n, test)
+			play(t, n)
+			played++
+		})
 	}
+	return played == count
 }
 
 func TestWalkEntries(t *testing.T) {
@@ -136,13 +123,6 @@ func TestHistories(t *testing.T) {
 		t.Fatal(err)
 	}
 	newSimulation(t).CheckScenarios(t, os.DirFS(dir))
-}
-
-func TestKnownFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it runs dozens of swarms")
-	}
-	newSimulation(t).CheckKnownFaults(t)
 }
 
 func TestStackRestoreOutlastsAKillAtEachStep(t *testing.T) {

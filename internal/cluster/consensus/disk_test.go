@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/test/seed"
 )
 
 func newEntries(from, to uint64) []*raft.Log {
@@ -284,8 +285,7 @@ func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 	}
 
 	good = good[:used] // the rest is preallocated space
-	seed := rand.Uint64()
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(seed.First(t), 0))
 	opened, refused := 0, 0
 	for i := range 60 {
 		b := bytes.Clone(good)
@@ -300,7 +300,7 @@ func TestAChangedByteAnywhereInTheLogDoesNoHarm(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		t.Logf("seed %d: byte %d", seed, at)
+		t.Logf("byte %d", at)
 		s, err := openLogStore(path, testKey())
 		if err != nil {
 			refused++

@@ -57,14 +57,6 @@ const (
 	ruleExpectation rule = "expectation"
 )
 
-// leavesHistoryValid reports whether the oracle can still judge the later steps once the rule has been broken.
-func (r rule) leavesHistoryValid() bool {
-	return slices.Contains([]rule{
-		ruleFiles, ruleCheckpoint, ruleExposure, ruleStatus, ruleRequests, ruleAlerts, ruleRecovery, ruleWayBack,
-		ruleRefusal,
-	}, r)
-}
-
 // finding is a broken rule.
 type finding struct {
 	rule    rule
@@ -101,10 +93,8 @@ func (f *findings) reportf(r rule, format string, args ...any) {
 	f.list = append(f.list, finding{r, f.step, message})
 }
 
-// isVoid reports whether a finding keeps the oracle from judging what follows.
-func (f *findings) isVoid() bool {
-	return slices.ContainsFunc(f.listFindings(), func(found finding) bool { return !found.rule.leavesHistoryValid() })
-}
+// isVoid reports whether a rule is broken. The oracle's record may be wrong from then on, so it judges no further.
+func (f *findings) isVoid() bool { return len(f.listFindings()) > 0 }
 
 // listFindings returns the findings so far, including the first broken invariant.
 func (f *findings) listFindings() []finding {

@@ -49,9 +49,7 @@ func (h stackHistory) String() string {
 // playedHistory is the result of one run of a history.
 type playedHistory struct {
 	findings []finding
-	// steps counts those that were taken. A finding after which the oracle cannot judge any more ends the run.
-	steps int
-	trace []string
+	trace    []string
 }
 
 var errCannotMount = errors.New("a separate disk needs root")
@@ -84,7 +82,6 @@ func (h stackHistory) play(t *testing.T, client Client) (_ playedHistory, err er
 	u.repositories, u.memory = new(resticMock), newStackMemory()
 	defer restic.UseMock(u.repositories.run)()
 
-	var taken int
 	inBubble(t, func(t *testing.T) {
 		defer time.Sleep(time.Hour) // for what killed clients have left to expire
 
@@ -95,9 +92,9 @@ func (h stackHistory) play(t *testing.T, client Client) (_ playedHistory, err er
 		defer u.world.close()
 
 		t.Chdir(u.setUp(ctx))
-		taken = u.takeSteps(steps)
+		u.takeSteps(steps)
 	})
-	return playedHistory{u.listFindings(), taken, u.world.trace}, nil
+	return playedHistory{u.listFindings(), u.world.trace}, nil
 }
 
 func (u *stackUser) startHosts(ctx context.Context, dir string) {
@@ -171,25 +168,23 @@ func (u *stackUser) setUp(ctx context.Context) string {
 	return u.writeFolder("")
 }
 
-// takeSteps takes steps until the oracle cannot judge any more, and returns their number.
-func (u *stackUser) takeSteps(steps []step) (taken int) {
+// takeSteps takes steps until a rule is broken.
+func (u *stackUser) takeSteps(steps []step) {
 	defer u.awaitClients()
 
-	for _, s := range steps {
+	for i, s := range steps {
 		if u.isVoid() {
-			return taken
+			return
 		}
 
-		u.world.tracef("step %d: %s", taken+1, s.text)
-		u.beginStep(taken)
+		u.world.tracef("step %d: %s", i+1, s.text)
+		u.beginStep(i)
 		u.takeStep(s)
-		taken++
 	}
 
 	if !u.isVoid() {
 		u.checkHistory()
 	}
-	return taken
 }
 
 // proxyAddress is where requests come from. It ends TLS for the sign-in, since the simulation has no certificates.

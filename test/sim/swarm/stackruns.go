@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -18,71 +17,13 @@ const replays = 3
 // Simulation plays histories with the product's client.
 type Simulation struct {
 	Client Client
-	// Known has the faults that wait for their fixes. They fail no test.
-	Known []KnownFault
 	// Shrinks makes a failing history shrink itself, which takes some dozen runs.
 	Shrinks bool
 	// Traces prints the trace of every history, and not only of one that fails.
 	Traces bool
-	// SkipsRaces reports a failure that does not show again as a skipped test, with its trace.
-	SkipsRaces bool
 }
 
-// KnownFault is a fault of the product, with a history that shows it.
-type KnownFault struct {
-	name    string
-	history stackHistory
-	// patterns must all match the description of a finding; see [stackHistory.describe].
-	patterns []*regexp.Regexp
-}
-
-// ReadKnownFaults reads each text file of a folder. Its lines "when PATTERN" tell the fault from others, and the rest
-// is a history.
-func ReadKnownFaults(dir fs.FS) (faults []KnownFault, err error) {
-	names, err := fs.Glob(dir, "*.txt")
-	for _, name := range names {
-		text, err := fs.ReadFile(dir, name)
-		if err != nil {
-			return nil, err
-		}
-
-		known := KnownFault{name: strings.TrimSuffix(name, ".txt"), history: parseHistory(string(text))}
-		for len(known.history.steps) > 0 && strings.HasPrefix(known.history.steps[0], "when ") {
-			pattern, err := regexp.Compile("(?m)" + strings.TrimPrefix(known.history.steps[0], "when "))
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", name, err)
-			}
-			known.patterns, known.history.steps = append(known.patterns, pattern), known.history.steps[1:]
-		}
-
-		if len(known.patterns) == 0 {
-			return nil, fmt.Errorf(`%s: a known fault needs a line "when PATTERN" before its steps`, name)
-		}
-		faults = append(faults, known)
-	}
-	return faults, err
-}
-
-func (k KnownFault) matches(h stackHistory, f finding) bool {
-	text := h.describe(f)
-	return !slices.ContainsFunc(k.patterns, func(p *regexp.Regexp) bool { return !p.MatchString(text) })
-}
-
-// CheckKnownFaults checks that each known fault still shows, so that none stays excused after its fix.
-func (s Simulation) CheckKnownFaults(t *testing.T) {
-	for _, known := range s.Known {
-		t.Run(known.name, func(t *testing.T) {
-			for range replays {
-				if slices.Contains(s.check(t, known.history).known, known.name) || t.Failed() {
-					return
-				}
-			}
-			t.Errorf("the fault does not show any more: drop the file's lines with \"when\", and keep it as a scenario")
-		})
-	}
-}
-
-// CheckScenarios plays each text file of a folder. A scenario must reach its end.
+// CheckScenarios plays each text file of a folder.
 func (s Simulation) CheckScenarios(t *testing.T, dir fs.FS) {
 	names, err := fs.Glob(dir, "*.txt")
 	if err != nil || len(names) == 0 {
@@ -100,38 +41,17 @@ func (s Simulation) CheckScenarios(t *testing.T, dir fs.FS) {
 	}
 }
 
-// CheckHistory plays the text of a history, which must reach its end.
-func (s Simulation) CheckHistory(t *testing.T, text string) {
-	if result := s.check(t, parseHistory(text)); !result.isComplete && !t.Failed() {
-		t.Errorf("the history has ended early, at one of the known faults %v", result.known)
-	}
-}
+// CheckHistory plays the text of a history.
+func (s Simulation) CheckHistory(t *testing.T, text string) { s.check(t, parseHistory(text)) }
 
-// checkedHistory is what is left to say of a history that has broken no rule, except by known faults.
-type checkedHistory struct {
-	known      []string // their names
-	isComplete bool
-}
-
-// check plays a history, and fails the test if it breaks a rule that no known fault explains.
-func (s Simulation) check(t *testing.T, h stackHistory) (result checkedHistory) {
-	played := s.play(t, h)
-	isVoid := slices.ContainsFunc(played.findings, func(f finding) bool { return !f.rule.leavesHistoryValid() })
-	result.isComplete = played.steps == len(h.steps) && !isVoid
-	for _, f := range played.findings {
-		if i := slices.IndexFunc(s.Known, func(k KnownFault) bool { return k.matches(h, f) }); i >= 0 {
-			result.known = append(result.known, s.Known[i].name)
-			continue
-		}
-
-		s.reportFailure(t, h, f, played.trace)
-		return result
-	}
-
-	if s.Traces {
+// check plays a history, and fails the test if it breaks a rule.
+func (s Simulation) check(t *testing.T, h stackHistory) {
+	switch played := s.play(t, h); {
+	case len(played.findings) > 0:
+		s.reportFailure(t, h, played.findings[0], played.trace)
+	case s.Traces:
 		t.Log(strings.Join(played.trace, "\n"))
 	}
-	return result
 }
 
 func (s Simulation) play(t *testing.T, h stackHistory) playedHistory {
@@ -150,10 +70,7 @@ func (s Simulation) reportFailure(t *testing.T, h stackHistory, first finding, t
 	failure := first
 	failsAlike := func(other stackHistory) bool {
 		played := s.play(t, other)
-		i := slices.IndexFunc(played.findings, func(f finding) bool {
-			isKnown := slices.ContainsFunc(s.Known, func(k KnownFault) bool { return k.matches(other, f) })
-			return f.rule == first.rule && !isKnown
-		})
+		i := slices.IndexFunc(played.findings, func(f finding) bool { return f.rule == first.rule })
 		if i >= 0 {
 			failure, trace = played.findings[i], played.trace
 		}
@@ -162,13 +79,9 @@ func (s Simulation) reportFailure(t *testing.T, h stackHistory, first finding, t
 
 	// A history's own expectations would fail without the steps that they are about.
 	h.steps = h.steps[:min(first.step+1, len(h.steps))]
-	if s.Shrinks && first.rule != ruleExpectation {
-		if slices.ContainsFunc(slices.Repeat([]stackHistory{h}, replays), failsAlike) {
-			h = h.shrink(failsAlike)
-		} else if s.SkipsRaces {
-			t.Log(strings.Join(trace, "\n"))
-			t.Skipf("a race: this has failed once in %d runs:\n%s", replays+1, h.describe(first))
-		}
+	mayShrink := s.Shrinks && first.rule != ruleExpectation
+	if mayShrink && slices.ContainsFunc(slices.Repeat([]stackHistory{h}, replays), failsAlike) {
+		h = h.shrink(failsAlike)
 	}
 
 	// The finding stands before and after the trace, since a log may be cut at either end.

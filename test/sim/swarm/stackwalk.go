@@ -165,19 +165,9 @@ func (s Simulation) CheckWalk(t *testing.T, share WalkShare) {
 
 	for i, cells := range parts {
 		t.Run(fmt.Sprint("part", i), func(t *testing.T) {
-			complete, known := 0, map[string]int{}
 			for _, cell := range cells {
-				t.Run(cell.name, func(t *testing.T) {
-					result := s.check(t, cell.history)
-					for _, name := range slices.Compact(slices.Sorted(slices.Values(result.known))) {
-						known[name]++
-					}
-					if result.isComplete {
-						complete++
-					}
-				})
+				t.Run(cell.name, func(t *testing.T) { s.check(t, cell.history) })
 			}
-			t.Logf("%d cells have reached their end. The known faults have shown in so many: %v", complete, known)
 		})
 	}
 }
