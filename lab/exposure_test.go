@@ -21,12 +21,16 @@ func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
 	const seeds = 2
 
 	var counts exposure.Counts
+	played := 0 // a subtest may be skipped, or left out by -run
 	for seed := uint64(1); seed <= seeds; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { counts.Add(checkExposure(t, seed)) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			counts.Add(checkExposure(t, seed))
+			played++
+		})
 	}
 
 	t.Logf("%+v", counts)
-	if counts.Opened == 0 {
+	if played == seeds && counts.Opened == 0 {
 		t.Error("no edit has let anybody in: choose other seeds")
 	}
 }

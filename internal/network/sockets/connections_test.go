@@ -5,16 +5,15 @@ import (
 	"io"
 	"net"
 	"os"
-	"runtime"
 	"slices"
 	"syscall"
 	"testing"
+
+	"shoal.dev/shoal/test/need"
 )
 
 func TestListConnections(t *testing.T) {
-	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
-		t.Skip("entering a network namespace needs root on Linux")
-	}
+	need.Root(t)
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -2,18 +2,17 @@ package sockets
 
 import (
 	"net"
-	"os"
 	"runtime"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/test/need"
 )
 
 func TestReadOutboundTellsAPoolFromAnUnansweredRequest(t *testing.T) {
-	if runtime.GOOS != "linux" || os.Geteuid() != 0 {
-		t.Skip("entering a network namespace needs root on Linux")
-	}
+	need.Root(t)
 
 	// Another test may have left the process's first thread in a namespace of its own.
 	runtime.LockOSThread()

@@ -32,18 +32,20 @@ func TestEnvFilesMeanTheSameInCompose(t *testing.T) {
 	program, _ := filepath.Abs("../../../../../bin/compose5/bin/docker-compose")
 	need.Programs(t, program)
 
-	refused := 0
+	compared, refused := 0, 0
 	for seed := range uint64(*envSeeds) {
 		content := envGenerator{rand.New(rand.NewPCG(seed, 5))}.makeDoubtfulFile()
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			if !compareWithCompose(t, program, content) {
 				refused++
 			}
+			compared++
 		})
 	}
 
-	t.Logf("both have refused %d of %d files", refused, *envSeeds)
-	if refused < *envSeeds/10 || refused > *envSeeds*3/4 {
+	t.Logf("both have refused %d of %d files", refused, compared)
+	isLopsided := refused < compared/10 || refused > compared*3/4
+	if compared == *envSeeds && isLopsided { // -run may have left seeds out
 		t.Error("the generator makes too few valid or too few invalid files")
 	}
 }
