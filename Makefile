@@ -3,7 +3,7 @@
 NODES   ?= 3
 NODE    ?= 1
 DURATION ?= 1h
-FIRST   ?= 1000
+FIRST   ?= $(shell date +%s)
 SEED    ?=
 SEEDS   ?= 500
 RUN     ?=
@@ -143,7 +143,10 @@ down: $(LAB) ## remove everything of the lab
 
 ##@ Test; all but the first four need root
 
-quick: toolchain ## vet, and the tests that need no root or browser; cached
+# What CI runs has fixed seeds. The long runs leave rapid to draw its own, and set SHOAL_SEED for the other tests.
+quick test test-ci: export RAPID_SEED = 1
+
+quick: toolchain ## vet, and those of make test's tests that need no root or browser; cached
 	$(FEWER_GCS) CGO_ENABLED=0 go vet -trimpath ./...
 	@$(TESTRUN) -speed quick
 
@@ -167,7 +170,7 @@ long-status: ## which shards of test-long have passed on which commit, the lates
 test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 	@$(CRUN) env $(TESTRUN) -speed test -labs $(LABS) -run '$(value RUN)'
 
-test-ci: ci-tools ## also the race detector, all foreign clients and the rarer paths
+test-ci: ci-tools ## what CI adds: the race detector, all foreign clients and the rarer paths
 	@$(CRUN) env SHOAL_WALK=share $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
 
 # The releases from which the long tests upgrade, as VERSION=COMMIT. 07d73c82, soon after 0.4.0, counts as one.
@@ -182,7 +185,7 @@ FULL_SIZE += SHOAL_YEAR_DEPLOYS=$(DEPLOYS) SHOAL_YEAR_ROUNDS=$(ROUNDS) SHOAL_PAT
 FULL_SIZE += SHOAL_EVERY_PAIR=1 SHOAL_FAILOVERS=20 SHOAL_CHECKPOINT_FILES='5000 50000' SHOAL_NAPS=1000 SHOAL_GUESTBOOKS=50
 FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
-FULL_SIZE += SHOAL_WALK=all
+FULL_SIZE += SHOAL_WALK=all SHOAL_SEED=$(FIRST)
 
 test-long: export GOTOOLCHAIN = $(RELEASE_GO)
 test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea bin/traefik bin/docker-testing $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
@@ -278,11 +281,12 @@ year-time:
 year-events: prereqs build images
 	SHOAL_YEAR_ROUNDS=$(ROUNDS) $(YEAR_LAB) -run 'TestYearByEvent/$(if $(value RUN),($(value RUN)))'
 
-soak: ## more seeds of the simulated swarm: DURATION=1h FIRST=1000
+soak: ## fresh seeds of the simulated swarm: DURATION=1h FIRST=number
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
-soak-stacks: ## more random histories of a stack: FIRST=1000 SEEDS=500
-	CGO_ENABLED=0 go test -trimpath ./cmd/shoal -run TestRandomHistories -timeout 0 -stacks.first=$(FIRST) -stacks.seeds=$(SEEDS)
+soak-stacks: ## fresh random histories of a stack: SEEDS=500 FIRST=number
+	SHOAL_SEED=$(FIRST) CGO_ENABLED=0 go test -trimpath ./cmd/shoal -run TestRandomHistories -timeout 0 \
+		-stacks.seeds=$(SEEDS)
 
 debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features, takeover or year
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap

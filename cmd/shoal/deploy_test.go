@@ -86,6 +86,10 @@ func (s *deploySwarm) meet(r *http.Request) bool {
 //	together              fails the next deploy unless it asks for the state and the variables in one round trip
 //	requests N            prints how many requests two deploys of N services take, with a secret for each
 func TestDeploy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("its scripts take minutes, and almost any change makes them run again")
+	}
+
 	swarmOf := func(ts *testscript.TestScript) *deploySwarm { return ts.Value("swarm").(*deploySwarm) }
 	snapshot := func(ts *testscript.TestScript) *store.Snapshot {
 		snap, err := swarmOf(ts).control.Snapshot(t.Context())

@@ -33,6 +33,7 @@ type counter struct {
 	passed, failed, skipped int
 	failures                []string // one line each
 	skipReasons             []string
+	results                 []string // one line for each test that is counted
 	output                  map[testKey]*strings.Builder
 	parents                 map[testKey]bool // tests with subtests
 	hasFailedChild          map[testKey]bool // tests and packages with a failed descendant
@@ -149,14 +150,29 @@ func (c *counter) endTest(e event, k testKey) {
 	switch e.Action {
 	case "pass":
 		c.passed++
+		c.addResult("passed", k)
 	case "fail":
 		c.addFailure(k, c.buffer(k).String())
 		c.markAncestors(e, k)
 	case "skip":
 		c.skipped++
+		c.addResult("skipped", k)
 		reason := oneLine(c.buffer(k).String())
 		c.skipReasons = append(c.skipReasons, fmt.Sprintf("%s %s: %s", e.Package, e.Test, reason))
 	}
+}
+
+// addResult notes a test's result under a name that is the same at every speed.
+func (c *counter) addResult(result string, k testKey) {
+	dir := k.pkg
+	if i := strings.IndexAny(dir, ":,"); i >= 0 { // the rest tells the jobs of one package apart
+		dir = dir[:i]
+	}
+	if dir == "shoal.dev/shoal" { // go test names the root's package by its path, and a job by its directory
+		dir = "."
+	}
+
+	c.results = append(c.results, fmt.Sprintln(result, dir, k.test))
 }
 
 // markAncestors records a failure in the test's parents and its package.
@@ -203,6 +219,7 @@ const maxFailureText = 400
 
 func (c *counter) addFailure(k testKey, output string) {
 	c.failed++
+	c.addResult("failed", k)
 
 	// A script's log ends with its failure, after the environment and all commands that went well.
 	if at := strings.LastIndex(output, " FAIL: testdata/"); at >= 0 {

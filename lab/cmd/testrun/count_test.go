@@ -2,8 +2,13 @@ package main
 
 import (
 	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"shoal.dev/shoal/test/need"
 )
 
 func TestCount(t *testing.T) {
@@ -99,5 +104,45 @@ func TestCount(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestCICountsEachTestOnce(t *testing.T) {
+	need.Programs(t, "awk")
+
+	dir, args := t.TempDir(), []string{"-f", "../../../.ci/count.awk"}
+	for speed, events := range map[string][]event{
+		quick: {
+			{Action: "pass", Package: "shoal.dev/shoal", Test: "TestStyle"},
+			{Action: "pass", Package: "shoal.dev/shoal/p", Test: "TestRacy"},
+			{Action: "fail", Package: "shoal.dev/shoal/p", Test: "TestShort"},
+			{Action: "skip", Package: "shoal.dev/shoal/lab", Test: "TestEdge"},
+		},
+		usual: {
+			{Action: "pass", Package: ".", Test: "TestStyle"},
+			{Action: "pass", Package: "p", Test: "TestRacy"},
+			{Action: "pass", Package: "p", Test: "TestShort"},
+			{Action: "pass", Package: "p", Test: "TestBubble/a"},
+			{Action: "pass", Package: "lab:TestEdge", Test: "TestEdge/h2"},
+			{Action: "skip", Package: "lab:TestEdge", Test: "TestEdge/h3"},
+		},
+		full: {
+			{Action: "fail", Package: "p", Test: "TestRacy"},
+			{Action: "skip", Package: "p, no race", Test: "TestBubble/a"},
+		},
+	} {
+		c := newCounter(new(bytes.Buffer))
+		for _, e := range events {
+			c.add(e)
+		}
+
+		file := filepath.Join(dir, speed)
+		check(t, os.WriteFile(file, []byte(strings.Join(c.results, "")), 0o644))
+		args = append(args, file)
+	}
+
+	got, err := exec.CommandContext(t.Context(), "awk", args...).CombinedOutput()
+	if want := "3 passed, 2 failed, 1 skipped\n"; string(got) != want || err != nil {
+		t.Errorf("got %q and the error %v, want %q", got, err, want)
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 // The lists of tests that are treated differently.
 const (
-	ciFile    = "test/ci.txt"    // left out by make test
+	ciFile    = "test/ci.txt"    // left out by make quick and make test
 	longFile  = "test/long.txt"  // left out by make test-ci too
 	aloneFile = "test/alone.txt" // given the whole machine by make test-long
 )

@@ -17,7 +17,9 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -25,10 +27,9 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// These files keep the last line of the last run, and the times of its jobs and tests.
 const (
-	countFile     = "bin/test-count"
-	durationsFile = "bin/test-durations"
+	resultsDir    = "bin/test-results"   // has the results of each speed's last run, which .ci/count.awk adds up
+	durationsFile = "bin/test-durations" // has the times of the last run's jobs and tests
 )
 
 // options are the flags of the command.
@@ -57,7 +58,7 @@ func main() {
 	}
 
 	// A run under sudo may have left bin/ to root, which is no reason to fail.
-	if err := save(c); err != nil {
+	if err := save(c, o.speed); err != nil {
 		fmt.Fprintln(os.Stderr, "testrun: results not saved:", err)
 	}
 
@@ -78,9 +79,7 @@ func run(ctx context.Context, c *counter, o options) error {
 	speed, pattern, base := o.speed, o.pattern, o.base
 	isSharded := speed == thorough && pattern == "" && base == ""
 	switch {
-	case speed == quick:
-		return runQuick(ctx, c)
-	case speed != usual && speed != full && speed != thorough:
+	case !slices.Contains([]string{quick, usual, full, thorough}, speed):
 		return fmt.Errorf("the speed is %s, %s, %s or %s, not %q", quick, usual, full, thorough, speed)
 	case o.shard != "" && !isSharded:
 		return errors.New("SHARD is for make test-long without RUN and SINCE: leave one of them out")
@@ -89,6 +88,10 @@ func run(ctx context.Context, c *counter, o options) error {
 	s, err := readSuite(ctx)
 	if err != nil {
 		return err
+	}
+
+	if speed == quick {
+		return runQuick(ctx, c, s.planQuick())
 	}
 
 	if base != "" {
@@ -113,7 +116,7 @@ func run(ctx context.Context, c *counter, o options) error {
 	case usual:
 		fmt.Printf("The race detector and %s are left to make test-ci, and %s to make test-long.\n", ciFile, longFile)
 	case full:
-		fmt.Printf("What %s lists is left to make test-long.\n", longFile)
+		fmt.Printf("Without RUN, this adds only the race detector and %s to make test.\n", ciFile)
 	}
 
 	jobs, err := s.planJobs(speed, pattern)
@@ -195,12 +198,12 @@ func hasCompiler(ctx context.Context) bool {
 	return err == nil
 }
 
-func save(c *counter) error {
-	if err := os.MkdirAll("bin", 0o755); err != nil {
+func save(c *counter, speed string) error {
+	if err := os.MkdirAll(resultsDir, 0o755); err != nil {
 		return err
 	}
 	if err := os.WriteFile(durationsFile, []byte(c.formatDurations()), 0o644); err != nil {
 		return err
 	}
-	return os.WriteFile(countFile, []byte(c.String()+"\n"), 0o644)
+	return os.WriteFile(filepath.Join(resultsDir, speed), []byte(strings.Join(c.results, "")), 0o644)
 }

@@ -42,6 +42,7 @@ type job struct {
 	name      string
 	pkg       pkg
 	tests     []string // the top-level tests that it runs; none for a page
+	page      string   // the subtest of TestPages that it runs, if that is all
 	race      bool
 	alone     bool   // nothing else may run meanwhile
 	run, skip string // as the flags of go test
@@ -55,6 +56,16 @@ func (j job) program() string {
 		kind = "race"
 	}
 	return filepath.Join("bin", "tests", fmt.Sprint(kind, j.pkg.namesakes), j.pkg.base+".test")
+}
+
+// runs reports whether a test or subtest is among those of the job.
+func (j job) runs(name string) bool {
+	if j.page != "" {
+		return name == pagesTest || name == pagesTest+"/"+j.page
+	}
+
+	top, _, _ := strings.Cut(name, "/")
+	return slices.Contains(j.tests, top)
 }
 
 func (j job) isLab() bool { return j.pkg.dir == labDir || j.pkg.dir == twinDir }
@@ -71,7 +82,8 @@ func (j job) mayCollectLess() bool {
 	return !j.alone && slices.ContainsFunc(computingDirs, contains)
 }
 
-// planJobs returns the jobs for the tests that match run, as go test's flag of that name does.
+// planJobs returns the jobs for the tests that match run, as go test's flag of that name does. Without a
+// pattern, test-ci plans only what it adds to the usual speed.
 func (s suite) planJobs(speed, run string) ([]job, error) {
 	top, below, _ := strings.Cut(run, "/")
 	selected, err := regexp.Compile(top)
@@ -119,14 +131,56 @@ func (s suite) planJobs(speed, run string) ([]job, error) {
 		jobs = append(jobs, planAlone(p, alone, below)...)
 	}
 
+	if speed == full && run == "" {
+		return s.dropUsual(jobs), nil
+	}
 	return jobs, nil
+}
+
+// dropUsual returns the jobs without the tests that the usual speed runs in the same way. That leaves the jobs with the
+// race detector, and of the others what test/ci.txt lists.
+func (s suite) dropUsual(jobs []job) []job {
+	var added []job
+	for _, j := range jobs {
+		listed := filter(s.ci[j.pkg.dir], j.runs)
+		switch {
+		case j.race:
+		case len(listed) == 0:
+			continue
+		case j.page == "":
+			j.run = matchExactly(listed...)
+		}
+
+		added = append(added, j)
+	}
+
+	return added
+}
+
+// planQuick returns the arguments of each go test of the quick speed. A package that leaves tests out gets a command of
+// its own, since -skip would also hit their namesakes in other packages. The first command has all other packages.
+func (s suite) planQuick() [][]string {
+	commands := [][]string{nil}
+	for _, p := range s.packages {
+		omitted := s.listOmitted(quick, p)
+		isLeft := func(name string) bool { return !slices.Contains(omitted, name) }
+
+		switch {
+		case len(omitted) == 0:
+			commands[0] = append(commands[0], "./"+p.dir)
+		case slices.ContainsFunc(p.tests, isLeft):
+			commands = append(commands, []string{"-skip=" + matchExactly(omitted...), "./" + p.dir})
+		}
+	}
+
+	return commands
 }
 
 // listOmitted returns the tests and subtests of a package that a speed leaves out.
 func (s suite) listOmitted(speed string, p pkg) []string {
 	var names []string
 	switch speed {
-	case usual:
+	case quick, usual:
 		names = slices.Concat(s.ci[p.dir], s.long[p.dir]) // -skip heeds the first match, so the wider list leads
 	case full:
 		names = s.long[p.dir]
@@ -177,6 +231,7 @@ func splitLab(whole job, tests []string, below string, pages []string) []job {
 
 		for _, page := range pages {
 			add(name+"/"+page, matchExactly(name+"/"+page))
+			jobs[len(jobs)-1].page = page
 		}
 	}
 

@@ -77,7 +77,7 @@ func TestBubblesGetTheRaceDetectorOnlyWhereItWorks(t *testing.T) {
 	for goVersion, want := range map[string][]string{
 		"go1.26.8": {
 			"race0/a.test run= skip=^TestBubble$|^TestBubble$/^slow$",
-			"plain0/a.test run=^(TestBubble)$ skip=^TestBubble$/^slow$",
+			"plain0/a.test run=^TestBubble$ skip=^TestBubble$/^slow$",
 		},
 		"go1.27.3": {"race0/a.test run= skip=^TestBubble$/^slow$"},
 	} {
@@ -85,6 +85,7 @@ func TestBubblesGetTheRaceDetectorOnlyWhereItWorks(t *testing.T) {
 		p.tests, p.bubbles = []string{"TestBusy", "TestBubble"}, []string{"TestBubble"}
 		s := suite{
 			packages:      []pkg{p},
+			ci:            testList{"a": {"TestBubble"}},
 			long:          testList{"a": {"TestBubble/slow"}},
 			race:          true,
 			raceInBubbles: canRaceInBubbles(goVersion),
@@ -118,11 +119,16 @@ func TestPlanJobs(t *testing.T) {
 			"plain0/lab.test run=^(TestEdge)$" + labSkip,
 			"plain0/lab.test run=^TestPages$/^tutorial$" + labSkip,
 		}},
-		{"CI", full, "", true, []string{
-			"plain0/pure.test run= skip=^TestSlow$",
-			"race0/busy.test run= skip=",
+		{"CI", full, "", true, []string{"race0/busy.test run= skip=", "plain1/busy.test run=^TestHeavy$ skip="}},
+		{"CI without a compiler", full, "", false, []string{
+			"plain0/busy.test run=^TestBusy$/^rare$ skip=",
+			"plain1/busy.test run=^TestHeavy$ skip=",
+		}},
+		{"CI with a pattern", full, ".", true, []string{
+			"plain0/pure.test run=. skip=^TestSlow$",
+			"race0/busy.test run=. skip=",
 			"plain0/busy.test run=^(TestBubble)$ skip=",
-			"plain1/busy.test run= skip=",
+			"plain1/busy.test run=. skip=",
 			"plain0/lab.test run=^(TestEdge)$" + labSkip,
 			"plain0/lab.test run=^TestPages$/^tutorial$" + labSkip,
 		}},
@@ -161,6 +167,46 @@ func TestPlanJobs(t *testing.T) {
 	}
 }
 
+func TestCIRunsWhatTheUsualSpeedLeavesOfTheLab(t *testing.T) {
+	for listed, want := range map[string][]string{
+		"":                          nil,
+		"TestEdge":                  {"lab:TestEdge ^TestEdge$"},
+		"TestEdge/h2 TestEdge/h3":   {"lab:TestEdge ^TestEdge$/^h2$|^TestEdge$/^h3$"},
+		"TestPages/tutorial":        {"lab:TestPages/tutorial ^TestPages$/^tutorial$"},
+		"TestPages":                 {"lab:TestPages/tutorial ^TestPages$/^tutorial$"},
+		"TestChaos TestPages/zones": nil, // they are long too
+	} {
+		s := exampleSuite(true)
+		s.ci = testList{labDir: strings.Fields(listed)}
+		jobs, err := s.planJobs(full, "")
+		check(t, err)
+
+		var got []string
+		for _, j := range filter(jobs, job.isLab) {
+			got = append(got, j.name+" "+j.run)
+		}
+
+		if d := cmp.Diff(want, got); d != "" {
+			t.Errorf("with %q in the list: %s", listed, d)
+		}
+	}
+}
+
+func TestPlanQuick(t *testing.T) {
+	s := exampleSuite(true)
+	s.packages = append(s.packages, pkg{dir: "namesake", tests: []string{"TestSlow"}})
+
+	want := [][]string{
+		{"./namesake"},
+		{"-skip=^TestSlow$", "./pure"},
+		{"-skip=^TestBusy$/^rare$", "./a/busy"},
+		{"-skip=^TestChaos$|^TestPages$/^zones$", "./lab"},
+	}
+	if d := cmp.Diff(want, s.planQuick()); d != "" {
+		t.Error(d)
+	}
+}
+
 func TestPlanJobsAlone(t *testing.T) {
 	s := exampleSuite(true)
 	s.alone = testList{"pure": {"TestSlow"}, "b/busy": {"TestHeavy"}, "lab": {"TestEdge"}}
@@ -183,7 +229,7 @@ func TestPlanJobsAlone(t *testing.T) {
 }
 
 func TestPlanBuilds(t *testing.T) {
-	jobs, err := exampleSuite(true).planJobs(full, "")
+	jobs, err := exampleSuite(true).planJobs(full, ".")
 	if err != nil {
 		t.Fatal(err)
 	}

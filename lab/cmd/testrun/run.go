@@ -21,6 +21,9 @@ import (
 // fewerGCs is the environment of the compiler and the linker, as FEWER_GCS in the Makefile.
 var fewerGCs = []string{"GOGC=300", "GOMEMLIMIT=6GiB"}
 
+// maxJobs limits how many jobs of one kind run at once by default.
+const maxJobs = 8
+
 // runner runs tests and counts their results.
 type runner struct {
 	counter      *counter
@@ -36,10 +39,25 @@ type runner struct {
 	yieldToLabs bool
 }
 
-// runQuick leaves all to go test, which caches results.
-func runQuick(ctx context.Context, c *counter) error {
-	_, err := countEvents(c, "all", command(ctx, "go", "test", "-json", "-vet=off", "-short", "./..."), io.Discard)
-	return err
+// runQuick leaves the work to go test, which caches results.
+func runQuick(ctx context.Context, c *counter, commands [][]string) error {
+	test := func(name string, args []string) error {
+		cmd := command(ctx, slices.Concat([]string{"go", "test", "-json", "-vet=off", "-short"}, args)...)
+		_, err := countEvents(c, name, cmd, io.Discard)
+		return err
+	}
+
+	// The first command runs alone, or several would compile the same dependencies at once.
+	if err := test("all other packages", commands[0]); err != nil {
+		return err
+	}
+
+	var g errgroup.Group
+	g.SetLimit(min(runtime.NumCPU(), maxJobs))
+	for _, args := range commands[1:] {
+		g.Go(func() error { return test(args[len(args)-1], args) })
+	}
+	return g.Wait()
 }
 
 // newRunner returns a runner of labsAtOnce labs beside the other packages or, if that is 0, of one for each core.
@@ -54,7 +72,7 @@ func newRunner(ctx context.Context, c *counter, speed string, labsAtOnce int) (*
 		return nil, fmt.Errorf("go tool test2json: %w", err)
 	}
 
-	cores := min(runtime.NumCPU(), 8)
+	cores := min(runtime.NumCPU(), maxJobs)
 	r := &runner{
 		counter:     c,
 		root:        root,
