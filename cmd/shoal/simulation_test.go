@@ -92,7 +92,7 @@ func TestRandomHistories(t *testing.T) {
 }
 
 // playSeeds runs a subtest for each of count seeds, and reports whether all of them have run to their end.
-func playSeeds(t *testing.T, count uint64, play func(t *testing.T, seed uint64)) (hasPlayedAll bool) {
+func playSeeds(t *testing.T, count uint64, play func(*testing.T, uint64)) (hasPlayedAll bool) {
 	first, test := seed.First(t), t.Name()
 
 	var played uint64
