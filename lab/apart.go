@@ -15,7 +15,8 @@ import (
 )
 
 // suffixEnv holds what ends the names of the directory and the cgroup of a lab that runs apart: a dash and the PID of
-// the process that called [Lab.RunApart]. All other names of such a lab are in namespaces of its own.
+// the process that called [Lab.RunApart], after the suffix of that process if it runs apart itself. All other names of
+// such a lab are in namespaces of its own.
 const suffixEnv = "SHOAL_LAB_SUFFIX"
 
 // cgroupPrefix starts the name of a lab's cgroup. It differs from the default /shoal, so that removing the lab spares
@@ -40,7 +41,7 @@ func (l *Lab) RunApart(ctx context.Context, args ...string) (int, error) {
 	defer lifeline.Close()
 	defer held.Close()
 
-	suffix := "-" + strconv.Itoa(os.Getpid())
+	suffix := os.Getenv(suffixEnv) + "-" + strconv.Itoa(os.Getpid())
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Env = append(os.Environ(), suffixEnv+"="+suffix)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
@@ -154,7 +155,8 @@ func (l *Lab) removeAbandoned(ctx context.Context) error {
 
 	for _, dir := range dirs {
 		suffix := strings.TrimPrefix(filepath.Base(dir), dirPrefix)
-		pid, err := strconv.Atoi(suffix[1:])
+		outermost, _, _ := strings.Cut(suffix[1:], "-")
+		pid, err := strconv.Atoi(outermost)
 		if err != nil || isAlive(pid) {
 			continue
 		}

@@ -25,6 +25,15 @@ func Dial(ctx context.Context, namespace, network, addr string) (net.Conn, error
 	return conn, err
 }
 
+// Listen listens on a TCP address in a lab namespace.
+func Listen(namespace, addr string) (listener net.Listener, err error) {
+	err = inNamespace(namespace, func() (err error) {
+		listener, err = net.Listen("tcp", addr)
+		return err
+	})
+	return listener, err
+}
+
 // HTTPClient returns a client that connects from a lab namespace, with a new connection for every request.
 func HTTPClient(namespace string, timeout time.Duration) *http.Client {
 	return &http.Client{Timeout: timeout, Transport: &http.Transport{

@@ -20,6 +20,8 @@ const (
 	NoMemoryController Variant = "no-memory-controller"
 	// UserNamespace runs the host in a user namespace with shifted IDs, as Proxmox and Incus run their containers.
 	UserNamespace Variant = "user-namespace"
+	// OwnFolders shows the host its own [Host.Folders] at [Lab.Folders], as each real server has its own /srv.
+	OwnFolders Variant = "own-folders"
 )
 
 // hideMemoryController runs its arguments with the controller unmounted (cgroup v1) or unlisted (v2). $0 is a
@@ -33,6 +35,14 @@ else
 	umount /sys/fs/cgroup/memory
 fi
 exec "$@"`
+
+const foldersDir = "folders"
+
+// Folders returns the path at which each host of the variant [OwnFolders] has a folder of its own.
+func (l *Lab) Folders() string { return filepath.Join(l.Dir(), foldersDir) }
+
+// Folders returns the path by which the machine reaches that folder of the host.
+func (h Host) Folders() string { return filepath.Join(h.Dir, foldersDir) }
 
 // variantFile returns the file that holds the host's variant across boots.
 func (h Host) variantFile() string { return filepath.Join(h.Dir, "variant") }
@@ -48,6 +58,10 @@ func (h Host) wrapForVariant(args []string) []string {
 	switch h.variant() {
 	case NoMemoryController:
 		return slices.Concat(inOwnMounts, []string{"sh", "-c", hideMemoryController, h.Run}, args)
+	case OwnFolders:
+		const script = `mkdir -p "$0" "$1" && mount --bind "$0" "$1" && shift && exec "$@"`
+		shared := filepath.Join(filepath.Dir(h.Dir), foldersDir)
+		return slices.Concat(inOwnMounts, []string{"sh", "-c", script, h.Folders(), shared}, args)
 	case UserNamespace:
 		enter := []string{"sh", "-c", enterCgroups, h.cgroup(), "nsenter", "--user=" + h.userNamespaceFile()}
 		return slices.Concat(enter, inOwnMounts, []string{"--uts", "--ipc"}, args)
