@@ -66,7 +66,7 @@ DEVELOPMENT += '-gcflags=shoal.dev/shoal/cmd/...=-l $(ONE_THREAD)'
 # These goals share the development build, and with it the build cache. One other goal makes the whole run optimized, so
 # that "make test bench" measures no development build. For each package the last flag wins, also over an inherited one.
 DEVELOPMENT_GOALS  = quickstart console lab shell lab-% down quick lint check cross test test-ci test-tools ci-tools
-DEVELOPMENT_GOALS += images software clients docker-client
+DEVELOPMENT_GOALS += twin twin-tools images software clients docker-client
 export GOFLAGS := $(GOFLAGS) $(if $(filter-out $(DEVELOPMENT_GOALS),$(MAKECMDGOALS)),$(OPTIMIZED),$(DEVELOPMENT))
 
 # Compilers and linters trade some memory for fewer garbage collections. Shoal's daemon obeys these variables too, so
@@ -281,6 +281,10 @@ year-time:
 year-events: prereqs build images
 	SHOAL_YEAR_ROUNDS=$(ROUNDS) $(YEAR_LAB) -run 'TestYearByEvent/$(if $(value RUN),($(value RUN)))'
 
+twin: twin-tools bin/docker-testing bin/compose5 ## Shoal beside Docker: SEEDS=500 FIRST=number, SEED=number, or CASE=file
+	@$(CRUN) bin/twin -labs $(LABS) $(if $(UPDATE),-update) \
+		$(or $(CASE),$(if $(SEED),-first $(SEED),-first $(FIRST) -count $(SEEDS)))
+
 soak: ## fresh seeds of the simulated swarm: DURATION=1h FIRST=number
 	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
 
@@ -375,7 +379,11 @@ lab-prereqs:
 # What make test needs is compiled from the packages of make build. Other modules and other flags belong to ci-tools.
 test-tools: root prereqs web-tools bin/sshd bin/bind9 bin/postgres bin/ufw build images software docker-client
 
-ci-tools: test-tools bin/docker bin/firewalld host-programs bin/nfpm bin/compose5 clients
+twin-tools: root lab-prereqs build images docker-client
+	@$(NEED) iptables-nft:iptables git:git
+	@$(GOBUILD) -o bin/ ./compat/twin/cmd/twin
+
+ci-tools: test-tools twin-tools bin/docker bin/firewalld host-programs bin/nfpm bin/compose5 clients
 
 images: bin/images/.made ## hello:1, hello:2 and busybox, into bin/images
 

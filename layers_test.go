@@ -219,7 +219,7 @@ var foreign = []struct {
 	{"github.com/docker/cli", []string{"cmd/shoal", "cmd/shoal/*", "internal/engine/builder"}},
 	{"github.com/moby/buildkit", []string{"internal/engine/builder/...", "internal/engine/dockerfile"}},
 	{"github.com/anishathalye/porcupine", []string{"test/sim/swarm"}},
-	{"github.com/google/go-containerregistry", []string{"lab", "lab/*", "bench"}},
+	{"github.com/google/go-containerregistry", []string{"lab", "lab/*", "bench", "compat/twin/play"}},
 }
 
 // pure lists the packages whose answers depend on their arguments alone: they read no clock and no randomness, and

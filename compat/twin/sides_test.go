@@ -168,12 +168,6 @@ func newSide(t *testing.T, l *twinLab, p *project, name, socket string, laptop *
 
 // run runs a script in the project's folder, and returns its standard output.
 func (s *side) run(ctx context.Context, script string, args ...string) (string, error) {
-	stdout, _, err := s.capture(ctx, script, args...)
-	return stdout, err
-}
-
-// capture is like run, and also returns the standard error.
-func (s *side) capture(ctx context.Context, script string, args ...string) (stdout, stderr string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 
@@ -187,9 +181,9 @@ func (s *side) capture(ctx context.Context, script string, args ...string) (stdo
 	cmd.Env, cmd.Stderr = s.env, &messages
 	out, err := cmd.Output()
 	if err != nil {
-		return "", "", fmt.Errorf("%s: %s %s: %w\n%s%s", s.name, script, args, err, out, &messages)
+		return "", fmt.Errorf("%s: %s %s: %w\n%s%s", s.name, script, args, err, out, &messages)
 	}
-	return string(out), messages.String(), nil
+	return string(out), nil
 }
 
 // remove takes the project down, and waits for the end of its networks.

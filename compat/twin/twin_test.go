@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/tools/txtar"
 
+	"shoal.dev/shoal/compat/twin/judge"
 	"shoal.dev/shoal/lab"
 )
 
@@ -68,14 +69,7 @@ func readProjects(t *testing.T) (all []*project) {
 	return all
 }
 
-func TestCompose(t *testing.T) {
-	l := startLab(t)
-	runProjects(t, l, false)
-	t.Run("sequence", func(t *testing.T) {
-		t.Parallel()
-		runSequence(t, l, "sequence", strings.Split(shortSequence, ","))
-	})
-}
+func TestCompose(t *testing.T) { runProjects(t, startLab(t), false) }
 
 func TestStack(t *testing.T) { runProjects(t, startLab(t), true) }
 
@@ -97,11 +91,11 @@ type twins struct {
 	t             *testing.T
 	docker, shoal *side
 	asStack       bool
-	seen          map[*difference]bool
+	seen          map[*judge.Allowance]bool
 }
 
 func newTwins(t *testing.T, l *twinLab, p *project, asStack bool) *twins {
-	tw := &twins{t: t, project: p, asStack: asStack, seen: map[*difference]bool{}}
+	tw := &twins{t: t, project: p, asStack: asStack, seen: map[*judge.Allowance]bool{}}
 	tw.docker, tw.shoal = newSides(t, l, p, asStack)
 	return tw
 }
@@ -134,9 +128,9 @@ func (tw *twins) runStages(ctx context.Context) {
 	tw.compare(ctx, "again", nil)
 	check(tw.t, tw.onBoth(remove))
 
-	for _, d := range differences {
-		if d.shownBy == tw.name && !tw.asStack && !tw.seen[d] {
-			tw.t.Errorf("the sides no longer differ in %q: remove it from the list", d.what)
+	for _, d := range judge.Allowed {
+		if d.ShownBy == tw.name && !tw.asStack && !tw.seen[d] {
+			tw.t.Errorf("the sides no longer differ in %q: remove it from the list", d.Topic)
 		}
 	}
 }
@@ -214,7 +208,7 @@ func (tw *twins) findProblems(stage string, docker, shoal facts) (problems []str
 		}
 
 		line := fmt.Sprintf("%s %s %s: %s => %s", tw.name, stage, fact, docker[fact], shoal[fact])
-		if d := findDifference(line, tw.asStack); d != nil {
+		if d := findAllowance(line, tw.asStack); d != nil {
 			tw.seen[d] = true
 		} else {
 			problems = append(problems, line)

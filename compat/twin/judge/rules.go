@@ -1,0 +1,134 @@
+package judge
+
+import (
+	"slices"
+
+	"shoal.dev/shoal/compat/twin/history"
+)
+
+// Each function of this file that begins with "allow" is the rule of one entry of [Allowed].
+
+func allowRollback(state *history.State, d Difference) bool {
+	if state.IsFixingBadRelease() {
+		return d.Kind == Restarted && state.FindService(d.Fact.Service()).ChangedAt == state.BadReleaseAt
+	}
+
+	// The revision before has its own processes, settings and mounts, and runs where Docker has left a gap.
+	ofOldRevision := []Kind{
+		Failed, OtherRelease, Restarted, NotRestarted, Renamed, Stale, Extra, Started, LeftOpen, Skipped,
+	}
+	return state.IsInBadRelease() && slices.Contains(ofOldRevision, d.Kind)
+}
+
+func allowFollowingData(state *history.State, d Difference) bool {
+	if d.Kind != Extra || !isInNamedVolume(state, d) {
+		return false
+	}
+
+	deleted := state.FindLast("wipe-volume", "prune")
+	return all(d.Marks, func(mark history.Mark) bool { return mark.Step() > deleted })
+}
+
+// allowWaitingForData does not cover a node on which the user has put data since.
+func allowWaitingForData(state *history.State, d Difference) bool {
+	if d.Kind != Stopped || len(state.Lost) == 0 {
+		return false
+	}
+
+	hasVolume := slices.ContainsFunc(state.FindService(d.Fact.Service()).Mounts, history.Mount.IsNamedVolume)
+	return hasVolume && state.FindLast("fill-volume") < state.FindLast("lose")
+}
+
+func isInNamedVolume(state *history.State, d Difference) bool {
+	mount, _ := state.FindService(d.Fact.Service()).Running().FindMount(d.Fact.Path())
+	return mount.IsNamedVolume()
+}
+
+func allowLateEdit(state *history.State, d Difference) bool {
+	service := state.FindService(d.Fact.Service())
+	switch d.Kind {
+	case Restarted:
+		return state.HasDeliveredEdits(service)
+	case Stale:
+		// People edit a file and restart in order to apply it.
+		return state.Step().Verb() != "restart" && all(d.Marks, func(mark history.Mark) bool {
+			return slices.ContainsFunc(service.Pending, func(e history.Edit) bool { return e.Mark == mark })
+		})
+	case Extra:
+		removal := history.Edit{Path: service.FindSource(d.Fact.Path()), IsRemoval: true}
+		return state.Step().Verb() != "restart" && slices.Contains(service.Pending, removal)
+	}
+	return false
+}
+
+func allowKeptContainer(state *history.State, d Difference) bool {
+	service := state.FindService(d.Fact.Service())
+	if service == nil || service.ChangedAt == service.DeployedAt {
+		return false
+	}
+
+	if d.Kind == NotRestarted {
+		return service.DeployedAt == state.Now()
+	}
+
+	isOwn := history.IsWithin(d.Fact.Path(), history.OwnFolder)
+	return d.Kind == Extra && isOwn && areOlder(d.Marks, service.DeployedAt)
+}
+
+func allowKeptAnonymousVolume(state *history.State, d Difference) bool {
+	return d.Kind == Extra && isInAnonymousVolume(state, d) && areOlder(d.Marks, state.FindLast("down"))
+}
+
+func isInAnonymousVolume(state *history.State, d Difference) bool {
+	mount, isMounted := state.FindService(d.Fact.Service()).Running().FindMount(d.Fact.Path())
+	return isMounted && mount.Source == ""
+}
+
+func allowDeployedOneOff(state *history.State, d Difference) bool {
+	isOneOff := d.Fact.Subject() != d.Fact.Service()
+	if d.Kind == OtherRelease {
+		service := state.FindService(d.Fact.Service())
+		return isOneOff && service.Options["release"] != service.Running().Options["release"]
+	}
+
+	isFromOneOff := func(mark history.Mark) bool { return !mark.IsWork() && state.Past[mark.Step()-1].Verb() == "run" }
+	return d.Kind == Extra && isInAnonymousVolume(state, d) && (isOneOff || all(d.Marks, isFromOneOff))
+}
+
+func allowDataInClone(state *history.State, d Difference) bool {
+	if d.Kind != Extra || state.FindService(d.Fact.Service()).FindSource(d.Fact.Path()) == "" {
+		return false
+	}
+	return areOlder(d.Marks, state.FindLast("clone"))
+}
+
+func allowFinishedJob(state *history.State, d Difference) bool {
+	isAskedFor := slices.Equal(state.Step(), history.Step{"start", d.Fact.Service()})
+	return d.Kind == Skipped && !isAskedFor && state.FindService(d.Fact.Service()).ChangedAt < state.Now()
+}
+
+func allowLastingStop(state *history.State, d Difference) bool {
+	if d.Kind != Stopped || state.Step().Verb() != "reboot" {
+		return false
+	}
+
+	isAfterStop := state.FindLast("stop") > state.FindLast("up", "start", "restart")
+	return isAfterStop && state.FindService(d.Fact.Service()).Running().Options["restart"] == "always"
+}
+
+// allowHealing does not cover restart: "no", with which the user has asked to keep the process.
+func allowHealing(state *history.State, d Difference) bool {
+	if d.Kind != Restarted || !slices.Equal(state.Step(), history.Step{"sicken", d.Fact.Service()}) {
+		return false
+	}
+	return state.FindService(d.Fact.Service()).Running().Options["restart"] != "no"
+}
+
+// areOlder reports whether all marks were written before a step.
+func areOlder(marks []history.Mark, step int) bool {
+	return all(marks, func(mark history.Mark) bool { return mark.Step() < step })
+}
+
+func all[T any](values []T, holds func(T) bool) bool {
+	return !slices.ContainsFunc(values, func(v T) bool { return !holds(v) })
+}
