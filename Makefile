@@ -281,6 +281,8 @@ year-time:
 year-events: prereqs build images
 	SHOAL_YEAR_ROUNDS=$(ROUNDS) $(YEAR_LAB) -run 'TestYearByEvent/$(if $(value RUN),($(value RUN)))'
 
+# Without the mark of uncommitted files, a new case in the clone leaves the programs as they are, and a run can resume.
+twin: VERSION = $(firstword $(subst +, ,$(shell sh dist/version.sh)))
 twin: twin-tools bin/docker-testing bin/compose5 ## Shoal beside Docker: SEEDS=500 FIRST=number, SEED=number, or CASE=file
 	@$(CRUN) bin/twin -labs $(LABS) $(if $(UPDATE),-update) \
 		$(or $(CASE),$(if $(SEED),-first $(SEED),-first $(FIRST) -count $(SEEDS)))

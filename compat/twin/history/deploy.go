@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 )
 
 // deploy notes what an up gives to the services that it includes.
@@ -19,6 +20,10 @@ func (s *State) deploy(named []string) error {
 	for _, service := range included {
 		if service.DeployedAt == 0 || !service.hasSameContainers(service.Deployed) {
 			service.ChangedAt = s.Now()
+		}
+
+		if former := service.Deployed.Options["node"]; former != service.Options["node"] {
+			service.FormerNode, _ = strconv.Atoi(former) // 0 if it had none
 		}
 
 		service.Deployed, service.DeployedAt = service.clone(), s.Now()
@@ -100,6 +105,19 @@ func (s *State) IsFixingBadRelease() bool {
 
 	between := s.Past[s.BadReleaseAt : s.Now()-1]
 	return !slices.ContainsFunc(between, func(step Step) bool { return step.Verb() == "up" })
+}
+
+// ListVerbsSinceUp returns the verbs of the steps between the latest one and the last up before it, or nil if there
+// was no such up.
+func (s *State) ListVerbsSinceUp() []string {
+	since := []string{}
+	for _, step := range slices.Backward(s.Past[:s.Now()-1]) {
+		if step.Verb() == "up" {
+			return since
+		}
+		since = append(since, step.Verb())
+	}
+	return nil
 }
 
 // HasDeliveredEdits reports whether the latest step is an up that gives a service other files of the user than before.

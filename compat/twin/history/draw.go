@@ -20,6 +20,10 @@ func Draw(seed uint64) History {
 		d.drawProject()
 		d.drawEpisodes(composeEpisodes)
 	}
+
+	if d.chance(25) {
+		d.drawClosing()
+	}
 	return d.Past
 }
 
@@ -107,6 +111,20 @@ func (d *drawing) drawSickness() {
 	if server := d.pickService(func(s *Service) bool { return s.Has("health") }); server != nil {
 		d.add("sicken %s", server.Name)
 	}
+}
+
+// drawClosing removes a published port, or binds it to the loopback address.
+func (d *drawing) drawClosing() {
+	server := d.pickService(func(s *Service) bool { return s.Has("port") && !s.Has("profile") })
+	switch {
+	case server == nil:
+		return
+	case d.IsSwarm || d.chance(50):
+		d.add("unset %s port", server.Name)
+	default:
+		d.add("set %s port=loopback", server.Name)
+	}
+	d.add("up")
 }
 
 // drawChange gives a service a new release.

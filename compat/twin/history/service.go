@@ -115,11 +115,13 @@ func (d Definition) clone() Definition {
 	return Definition{Options: maps.Clone(d.Options), Mounts: slices.Clone(d.Mounts)}
 }
 
-// hasSameContainers reports whether the definitions differ at most in their number of replicas.
+// hasSameContainers reports whether the definitions differ at most in their replicas and published ports.
 func (d Definition) hasSameContainers(other Definition) bool {
 	d, other = d.clone(), other.clone()
-	delete(d.Options, "replicas")
-	delete(other.Options, "replicas")
+	for _, option := range []string{"replicas", "port"} {
+		delete(d.Options, option)
+		delete(other.Options, option)
+	}
 	return maps.Equal(d.Options, other.Options) && slices.Equal(d.Mounts, other.Mounts)
 }
 
@@ -165,6 +167,8 @@ type Service struct {
 	Deployed Definition
 	// DeployedAt is the number of that step, and ChangedAt of the last one that changed its containers.
 	DeployedAt, ChangedAt int
+	// FormerNode is the node from which an up has last moved the service, or 0.
+	FormerNode int
 	// Pending has the edits that no sound release has delivered to the service, and Delivered those of the last one.
 	Pending, Delivered []Edit
 }

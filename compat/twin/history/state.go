@@ -84,6 +84,13 @@ func (s *State) FindService(name string) *Service {
 	return nil
 }
 
+// HasRemoved reports whether the user has ever removed the file with an [Edit.Path].
+func (s *State) HasRemoved(file string) bool {
+	return slices.ContainsFunc(s.Past, func(step Step) bool {
+		return step.Verb() == "remove" && path.Join(s.Current.Name, step[1]) == file
+	})
+}
+
 // HasQuorum reports whether most nodes have power.
 func (s *State) HasQuorum() bool { return 2*len(s.Lost) < s.Nodes }
 

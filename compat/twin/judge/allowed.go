@@ -59,7 +59,8 @@ var Allowed = []*Allowance{
 		allows:    allowLateEdit,
 	},
 	{
-		Topic:     "`up` after a change of `replicas`, a prune of the build cache, or from another clone",
+		Topic: "`up` after a change of `replicas` or `ports`, a prune of the build cache, " +
+			"or from another clone",
 		Docker:    "May replace an unchanged container",
 		Shoal:     "Leaves it running, with its files",
 		InCompose: true,

@@ -27,11 +27,14 @@ type Case struct {
 	Docker []Facts
 	// Faults has only their steps and signatures.
 	Faults []Difference
+	// EndsAt is the number of the last step that Shoal takes, if the sides diverge before the end. Otherwise it is 0.
+	EndsAt int
 }
 
 const (
 	indent      = "    "
 	faultPrefix = "=> "
+	endLine     = "The sides have diverged, so the comparison ends here."
 )
 
 // ParseCase reads a case. A bare history is a case too, in which Docker shows nothing.
@@ -59,6 +62,8 @@ func (c *Case) addLine(line string) error {
 		c.Docker = append(c.Docker, c.factsBefore(len(c.Docker)))
 	case len(c.History) == 0:
 		return fmt.Errorf("%q is indented, and follows no step", text)
+	case text == endLine:
+		c.EndsAt = len(c.History)
 	case strings.HasPrefix(text, faultPrefix):
 		c.Faults = append(c.Faults, Difference{Step: len(c.History), Signature: strings.TrimPrefix(text, faultPrefix)})
 	default:
@@ -108,6 +113,9 @@ func (c Case) String() string {
 			if d.Step == i+1 {
 				fmt.Fprintln(&text, indent+faultPrefix+d.Signature)
 			}
+		}
+		if c.EndsAt == i+1 {
+			fmt.Fprintln(&text, indent+endLine)
 		}
 	}
 	return text.String()

@@ -147,6 +147,9 @@ func listDifferences(docker, shoal Facts) (all []Difference) {
 		d := Difference{Fact: fact, Docker: docker[fact], Shoal: shoal[fact]}
 		if fact.Name() == File {
 			d.Docker, d.Shoal = keepCommonWork(d.Docker, shoal), keepCommonWork(d.Shoal, docker)
+			if running := NewFact(fact.Subject(), Running); docker[running] != shoal[running] {
+				d.Docker, d.Shoal = dropRepeats(d.Docker), dropRepeats(d.Shoal) // each replica adds its marks
+			}
 			all = append(all, compareFile(d)...)
 		} else {
 			d.Kind = classify(d)
@@ -162,19 +165,28 @@ func followsFromAnother(fact Fact, docker, shoal Facts) bool {
 		other := NewFact(fact.Subject(), name)
 		return docker[other] != shoal[other]
 	}
-	if shoal[Exit] == ExitRefused {
+	running := NewFact(fact.Subject(), Running)
+	isRefused := shoal[Exit] == ExitRefused
+
+	switch fact.Name() {
+	case Runs:
+		return isRefused && shoal[fact] == ""
+	case Port, Loopback:
+		return (isRefused || differs(Running)) && shoal[fact] == "" // an open port is always worth its own report
+	}
+	if isRefused {
 		return fact != Exit
 	}
 
 	switch fact.Name() {
-	case File, Release:
+	case File:
+		return differs(Running) && (docker[running] == "" || shoal[running] == "")
+	case Release:
 		return differs(Running)
 	case Starts:
 		return differs(Running) || differs(Release)
 	case Renames:
 		return differs(Running) || differs(Release) || differs(Starts)
-	case Port, Loopback:
-		return differs(Running) && shoal[fact] == "" // an open port is always worth its own report
 	}
 	return false
 }
@@ -186,6 +198,10 @@ func keepCommonWork(content string, other Facts) string {
 		return history.Mark(mark).IsWork() && !slices.Contains(done, mark)
 	})
 	return strings.Join(marks, " ")
+}
+
+func dropRepeats(content string) string {
+	return strings.Join(slices.Compact(strings.Fields(content)), " ")
 }
 
 // classify returns the kind of a difference in any fact but a file.

@@ -92,13 +92,26 @@ func TestCompare(t *testing.T) {
 		{bad, "acknowledged = work; " + file + "work", "", ""},
 		{bad, "acknowledged = work; " + file + "work", "acknowledged = work",
 			"lost in a named volume after a bad release"},
-		{bad + "; unset db broken; up", "", "exit = failed", "failed at up"},
+		{bad + "; unset db broken; up", "", "exit = failed", "failed at the fix of a bad release"},
+
+		{bad + "; stop web", "", "web running = 1; exit = failed", "failed at stop; started: a service after stop"},
+		{bad, "web running = 1; " + file + "web@3", "web running = 2", "lost in a named volume after a bad release"},
+		{volume + "up", "", "exit = refused; web port = 1", "refused at up; opened: a service after up"},
+
+		// No rule applies without the occasion that its row names.
+		{"service j job; up; push; pull; up", "j runs = 1", "", "skipped: a job after up"},
+		{"service j job; service web needs=j; run web", "j runs = 1", "", "skipped: a job after run"},
+		{volume + "write web f; down; up", "", "web file /own/f = web@4", "extra in the container after down and up"},
+		{folder + "remove data/f; commit; clone; up", "", file + "user@1", "extra in a ./ folder after clone and up"},
+		{stack + "delete web f", "", file + "web@6", "extra in a named volume after delete in Swarm"},
+		{stack + "lose 3", "web running = 1", "", "stopped: a service after lose in Swarm"},
 
 		{stack + "set web node=3; up", "", file + "web@6", ""},
 		{stack + "wipe-volume 2 data; up", "", file + "web@6",
 			"extra in a named volume after wipe-volume and up in Swarm"},
 		{stack + "lose 2; set web node=3; up", "web running = 1", "", ""},
-		{stack + "lose 2; fill-volume 3 data", "web running = 1", "", "stopped: a service after fill-volume in Swarm"},
+		{stack + "lose 2; fill-volume 3 data; set web node=3; up", "web running = 1", "",
+			"stopped: a service after fill-volume and up in Swarm"},
 	} {
 		var j Judge
 		verdict := j.Compare(replay(t, c[0]), parseFacts(c[1]), parseFacts(c[2]))
@@ -180,6 +193,8 @@ prune
 crash web
     web running =
     => a signature
+    The sides have diverged, so the comparison ends here.
+up
 `
 
 func TestCaseText(t *testing.T) {

@@ -9,34 +9,45 @@ import (
 // Each function of this file that begins with "allow" is the rule of one entry of [Allowed].
 
 func allowRollback(state *history.State, d Difference) bool {
+	service := state.FindService(d.Fact.Service())
 	if state.IsFixingBadRelease() {
-		return d.Kind == Restarted && state.FindService(d.Fact.Service()).ChangedAt == state.BadReleaseAt
+		// What has gone back must change again, and what never changed need not.
+		return d.Kind == NotRestarted || (d.Kind == Restarted && service.ChangedAt == state.BadReleaseAt)
 	}
-
-	// The revision before has its own processes, settings and mounts, and runs where Docker has left a gap.
-	ofOldRevision := []Kind{
-		Failed, OtherRelease, Restarted, NotRestarted, Renamed, Stale, Extra, Started, LeftOpen, Skipped,
-	}
-	return state.IsInBadRelease() && slices.Contains(ofOldRevision, d.Kind)
-}
-
-func allowFollowingData(state *history.State, d Difference) bool {
-	if d.Kind != Extra || !isInNamedVolume(state, d) {
+	if !state.IsInBadRelease() {
 		return false
 	}
 
-	deleted := state.FindLast("wipe-volume", "prune")
+	switch d.Kind {
+	case Failed, Restarted, NotRestarted, Renamed, Skipped:
+		return state.BadReleaseAt == state.Now()
+	case Started, LeftOpen: // the revision before runs where Docker has left a gap
+		return state.FindLast("stop", "down") < state.BadReleaseAt
+	case Stale, Extra: // it has its own mounts and its own container
+		return service.ChangedAt == state.BadReleaseAt
+	}
+	return d.Kind == OtherRelease
+}
+
+func allowFollowingData(state *history.State, d Difference) bool {
+	if d.Kind != Extra || !isInNamedVolume(state, d) || state.FindService(d.Fact.Service()).FormerNode == 0 {
+		return false
+	}
+
+	deleted := state.FindLast("wipe-volume", "prune", "delete")
 	return all(d.Marks, func(mark history.Mark) bool { return mark.Step() > deleted })
 }
 
 // allowWaitingForData does not cover a node on which the user has put data since.
 func allowWaitingForData(state *history.State, d Difference) bool {
-	if d.Kind != Stopped || len(state.Lost) == 0 {
+	if d.Kind != Stopped {
 		return false
 	}
 
-	hasVolume := slices.ContainsFunc(state.FindService(d.Fact.Service()).Mounts, history.Mount.IsNamedVolume)
-	return hasVolume && state.FindLast("fill-volume") < state.FindLast("lose")
+	service := state.FindService(d.Fact.Service())
+	hasVolume := slices.ContainsFunc(service.Mounts, history.Mount.IsNamedVolume)
+	hasLostIt := hasVolume && slices.Contains(state.Lost, service.FormerNode)
+	return hasLostIt && state.FindLast("fill-volume") < state.FindLast("lose")
 }
 
 func isInNamedVolume(state *history.State, d Difference) bool {
@@ -72,7 +83,10 @@ func allowKeptContainer(state *history.State, d Difference) bool {
 	}
 
 	isOwn := history.IsWithin(d.Fact.Path(), history.OwnFolder)
-	return d.Kind == Extra && isOwn && areOlder(d.Marks, service.DeployedAt)
+	isOfKeptContainer := func(mark history.Mark) bool {
+		return max(service.ChangedAt, state.FindLast("down")) < mark.Step() && mark.Step() < service.DeployedAt
+	}
+	return d.Kind == Extra && isOwn && all(d.Marks, isOfKeptContainer)
 }
 
 func allowKeptAnonymousVolume(state *history.State, d Difference) bool {
@@ -99,12 +113,23 @@ func allowDataInClone(state *history.State, d Difference) bool {
 	if d.Kind != Extra || state.FindService(d.Fact.Service()).FindSource(d.Fact.Path()) == "" {
 		return false
 	}
-	return areOlder(d.Marks, state.FindLast("clone"))
+
+	isDeleted := state.HasRemoved(state.FindService(d.Fact.Service()).FindSource(d.Fact.Path()))
+	return !isDeleted && areOlder(d.Marks, state.FindLast("clone"))
 }
 
 func allowFinishedJob(state *history.State, d Difference) bool {
-	isAskedFor := slices.Equal(state.Step(), history.Step{"start", d.Fact.Service()})
-	return d.Kind == Skipped && !isAskedFor && state.FindService(d.Fact.Service()).ChangedAt < state.Now()
+	if d.Kind != Skipped {
+		return false
+	}
+
+	job, since := state.FindService(d.Fact.Service()), state.ListVerbsSinceUp()
+	if state.Step().Verb() != "up" {
+		return job.DeployedAt > 0 && !slices.Equal(state.Step(), history.Step{"start", job.Name})
+	}
+
+	hasNewImage := slices.Contains(since, "pull") || (job.Has("build") && slices.Contains(since, "edit"))
+	return job.ChangedAt < state.Now() && !hasNewImage && !slices.Contains(since, "down")
 }
 
 func allowLastingStop(state *history.State, d Difference) bool {

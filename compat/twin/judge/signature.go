@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"path"
 	"slices"
-	"strings"
 
 	"shoal.dev/shoal/compat/twin/history"
 )
@@ -13,7 +12,7 @@ import (
 // so it stays the same while a history shrinks.
 func sign(state *history.State, d Difference) string {
 	service := state.FindService(d.Fact.Service())
-	occasion := describeOccasion(state, d.Kind.isOfFile() && state.HasDeliveredEdits(service))
+	occasion := describeOccasion(state, d)
 	switch {
 	case service == nil:
 		return fmt.Sprintf("%s at %s", d.Kind, occasion)
@@ -67,10 +66,10 @@ func isMountedTwice(state *history.State, source string) bool {
 }
 
 // describeOccasion returns the latest step's verb. An up has many occasions, so it says what is special about it.
-func describeOccasion(state *history.State, hasEdits bool) string {
+func describeOccasion(state *history.State, d Difference) string {
 	occasion := state.Step().Verb()
 	if occasion == "up" {
-		occasion = describeUp(state, hasEdits)
+		occasion = describeUp(state, d)
 	}
 	if state.IsSwarm {
 		occasion += " in Swarm"
@@ -78,31 +77,27 @@ func describeOccasion(state *history.State, hasEdits bool) string {
 	return occasion
 }
 
-func describeUp(state *history.State, hasEdits bool) string {
-	var since []string
-	isFirst := true
-	for _, step := range slices.Backward(state.Past[:state.Now()-1]) {
-		if step.Verb() == "up" {
-			isFirst = false
-			break
-		}
-		since = append(since, step.Verb())
-	}
-
-	switch {
-	case state.IsInBadRelease():
-		return "a bad release"
-	case isFirst:
-		return "the first up"
-	}
-
-	for _, verb := range strings.Fields("rename clone move-folder wipe-volume fill-volume down") {
+func describeUp(state *history.State, d Difference) string {
+	since := state.ListVerbsSinceUp()
+	for _, verb := range []string{"rename", "clone", "move-folder", "wipe-volume", "fill-volume", "down"} {
 		if slices.Contains(since, verb) {
 			return verb + " and up"
 		}
 	}
-	if hasEdits {
+
+	switch {
+	case state.BadReleaseAt == state.Now():
+		return "a bad release"
+	case since == nil:
+		return "the first up"
+	case state.Current != state.Projects[0]:
+		return "the up of a second project"
+	case d.Kind == OtherRelease && state.FindLast("push") > 0:
+		return "push and up"
+	case d.Kind.isOfFile() && state.HasDeliveredEdits(state.FindService(d.Fact.Service())):
 		return "edit and up"
+	case state.IsFixingBadRelease():
+		return "the fix of a bad release"
 	}
 	return "up"
 }

@@ -72,9 +72,7 @@ func (s *side) observe(ctx context.Context) (observation, error) {
 		}
 
 		setCount(o.facts, service.Name, judge.Runs, o.runs[service.Name]-s.last.runs[service.Name])
-		if service.Has("port") || service.Running().Has("port") {
-			s.addPortFacts(ctx, o.facts, service)
-		}
+		s.addPortFacts(ctx, o.facts, service) // also without the option, since a removed port must close
 	}
 	return o, nil
 }

@@ -75,22 +75,28 @@ func WithDocker(ctx context.Context, place Place, h history.History) (recording 
 		s.keep(o)
 		recording = append(recording, o.facts)
 	}
+
+	// Two sides that both fail from the start would pass for equal.
+	if len(s.seen)+len(s.last.runs) == 0 {
+		return nil, errors.New("no container has run, so the history shows nothing")
+	}
 	return recording, nil
 }
 
-// WithShoal returns the faults that Shoal shows in a case. It ends early if the sides diverge.
-func WithShoal(ctx context.Context, place Place, c judge.Case) ([]judge.Difference, error) {
+// WithShoal returns a case with the faults that Shoal shows in it. It ends early if the sides diverge.
+func WithShoal(ctx context.Context, place Place, c judge.Case) (judge.Case, error) {
 	s, err := openSide(ctx, place, c.History, false)
 	if err != nil {
-		return nil, err
+		return c, err
 	}
 	defer s.close()
 
 	var j judge.Judge
+	c.EndsAt = 0
 	for i, step := range c.History {
 		compare := func(shoal judge.Facts) judge.Verdict { return j.Compare(s.state, c.Docker[i], shoal) }
 		if err := s.takeLikeDocker(ctx, step, c.Docker[i]); err != nil {
-			return nil, s.wrap(err)
+			return c, s.wrap(err)
 		}
 
 		isLast := i == len(c.History)-1
@@ -105,7 +111,7 @@ func WithShoal(ctx context.Context, place Place, c judge.Case) ([]judge.Differen
 		// If Shoal never rests, its last faults say more about that than a timeout does.
 		verdict := compare(o.facts)
 		if err != nil && (o.facts == nil || !verdict.Diverged) {
-			return nil, s.wrap(err)
+			return c, s.wrap(err)
 		}
 
 		s.keep(o)
@@ -113,11 +119,14 @@ func WithShoal(ctx context.Context, place Place, c judge.Case) ([]judge.Differen
 		for _, d := range verdict.Faults {
 			fmt.Fprintln(s.log, "=>", d)
 		}
-		if verdict.Diverged {
+		if verdict.Diverged && !isLast {
+			c.EndsAt = i + 1
 			break
 		}
 	}
-	return j.Faults, nil
+
+	c.Faults = j.Faults
+	return c, nil
 }
 
 func openSide(ctx context.Context, place Place, h history.History, isDocker bool) (*side, error) {

@@ -84,17 +84,21 @@ func checkCase(ctx context.Context, p *player, o options, file string, want judg
 	if diff != "" {
 		return report + "updated " + file + "\n", os.WriteFile(file, []byte(got.String()), 0o644)
 	}
-	return report + fmt.Sprintf("ok %s: %s\n", file, describeFaults(got.Faults)), nil
+	return report + fmt.Sprintf("ok %s: %s\n", file, describeResult(got)), nil
 }
 
-func describeFaults(faults []judge.Difference) string {
-	if len(faults) == 0 {
-		return "as under Docker"
+func describeResult(c judge.Case) string {
+	var text strings.Builder
+	if len(c.Faults) == 0 {
+		text.WriteString("as under Docker")
+	} else {
+		text.WriteString("differs")
+	}
+	if c.EndsAt > 0 {
+		fmt.Fprintf(&text, ", compared up to step %d of %d", c.EndsAt, len(c.History))
 	}
 
-	var text strings.Builder
-	text.WriteString("differs")
-	for _, d := range faults {
+	for _, d := range c.Faults {
 		fmt.Fprintf(&text, "\n    step %d: %s", d.Step, d.Signature)
 	}
 	return text.String()

@@ -108,7 +108,7 @@ func (e *exploration) playSeeds(ctx context.Context) error {
 func (e *exploration) playSeed(ctx context.Context, seed uint64) error {
 	name := filepath.Join(e.dir, fmt.Sprint("seed-", seed))
 	c, err := readCase(name + ".txt")
-	if !errors.Is(err, fs.ErrNotExist) {
+	if !errors.Is(err, fs.ErrNotExist) && e.count > 1 { // whoever names one seed wants to see it again
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		e.results[seed] = c
@@ -133,7 +133,7 @@ func (e *exploration) playSeed(ctx context.Context, seed uint64) error {
 
 	e.results[seed] = c
 	e.played++
-	fmt.Printf("seed %d (%d of %d): %s\n", seed, len(e.results)+len(e.broken), e.count, describeFaults(c.Faults))
+	fmt.Printf("seed %d (%d of %d): %s\n", seed, len(e.results)+len(e.broken), e.count, describeResult(c))
 	return writeCase(name+".txt", c)
 }
 

@@ -84,15 +84,18 @@ func (e *exploration) printSummary(findings []*finding, took time.Duration) {
 		fmt.Printf("%4d  %s\n      %s\n", len(f.seeds), f.signature, origin)
 	}
 
-	differing := 0
+	var differing, cutShort int
 	for _, c := range e.results {
 		if len(c.Faults) > 0 {
 			differing++
+		} else if c.EndsAt > 0 {
+			cutShort++
 		}
 	}
 
-	fmt.Printf("\n%d histories: %d as under Docker, %d with faults, %d without a verdict.\n", e.count,
-		len(e.results)-differing, differing, len(e.broken))
+	fmt.Printf("\nAs under Docker: %d. The same up to an allowed difference that ends them: %d.\n",
+		len(e.results)-differing-cutShort, cutShort)
+	fmt.Printf("With faults: %d. Without a verdict: %d.\n", differing, len(e.broken))
 	if e.played > 0 {
 		fmt.Printf("This run played %d in %s, which is %.0f an hour.\n", e.played, took.Round(time.Second),
 			float64(e.played)/took.Hours())
@@ -155,7 +158,7 @@ func (e *exploration) conclude(findings []*finding) error {
 	case len(e.broken) > 0:
 		return fmt.Errorf("the seeds %d have no verdict; their logs are in %s", e.broken, e.dir)
 	case len(unknown) > 0:
-		return fmt.Errorf("%d signatures are new; fix each fault, or keep its case in %s", len(unknown), knownDir)
+		return fmt.Errorf("new signatures: %d; fix each fault, or keep its case in %s", len(unknown), knownDir)
 	}
 	return nil
 }

@@ -115,7 +115,7 @@ func playSide(ctx context.Context, l *lab.Lab, engine string) error {
 	if engine == docker {
 		c.Docker, err = play.WithDocker(ctx, place, c.History)
 	} else {
-		c.Faults, err = play.WithShoal(ctx, place, c)
+		c, err = play.WithShoal(ctx, place, c)
 	}
 	if err != nil {
 		return err
