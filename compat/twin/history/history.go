@@ -7,7 +7,7 @@
 //	write web rows.db
 //	restart
 //
-// [State] says what the steps so far have made of the project, [Draw] makes a history from a seed, and [Shrink] takes
+// [State] holds what the steps so far have made of the project, [Draw] makes a history from a seed, and [Shrink] takes
 // steps away. Nothing here runs a command. docs/internals/twins.md lists the steps.
 package history
 

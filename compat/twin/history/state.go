@@ -94,7 +94,7 @@ func (s *State) HasRemoved(file string) bool {
 // HasQuorum reports whether most nodes have power.
 func (s *State) HasQuorum() bool { return 2*len(s.Lost) < s.Nodes }
 
-// verb says what a kind of step takes, and what it changes in the state.
+// verb describes a kind of step: its arguments, and its effect on the state.
 type verb struct {
 	// args has a word for each argument. SERVICE is a service of the current project, NODE a node's number, NAME a
 	// file name, and PATH a path from the project's folder. The last word may end with "?" or "...".

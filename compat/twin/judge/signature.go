@@ -65,7 +65,7 @@ func isMountedTwice(state *history.State, source string) bool {
 	return count > 1
 }
 
-// describeOccasion returns the latest step's verb. An up has many occasions, so it says what is special about it.
+// describeOccasion returns the latest step's verb. An up has many occasions, so it gets a closer description.
 func describeOccasion(state *history.State, d Difference) string {
 	occasion := state.Step().Verb()
 	if occasion == "up" {

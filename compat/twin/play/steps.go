@@ -170,7 +170,7 @@ func sicken(ctx context.Context, p process) error {
 	ctx, cancel := context.WithTimeout(ctx, restTimeout)
 	defer cancel()
 
-	// The errors mean that the container has ended, which is one way out of this step.
+	// The errors mean that the container has ended, which also ends this step.
 	_ = os.Remove(p.reach(history.FailuresFile))
 	_ = os.WriteFile(p.reach(history.SickFile), nil, 0o644)
 	defer os.Remove(p.reach(history.SickFile))
