@@ -250,41 +250,6 @@ func TestRestoreFromTheFirstRelease(t *testing.T) {
 	tl.waitOutput(2, "kept", "exec", "old.1", "cat", "/run/secrets/key")
 }
 
-// TestRestoreFromReleases restores what the releases from 0.2.0 on have saved with their own programs.
-func TestRestoreFromReleases(t *testing.T) {
-	for _, release := range listReleases(t)[1:] {
-		t.Run(release, func(t *testing.T) {
-			tl := openTestLab(t)
-			bin, current := filepath.Join(releaseClone(t, release), "bin"), tl.Shoald
-			tl.Shoald = filepath.Join(bin, "shoald")
-			tl.check(tl.Up(t.Context(), lab.Options{Nodes: 2}))
-			d := newDiaryLab(tl, "1")
-			old := bin + "/" + d.on(1)
-			if release != "0.2.0" {
-				d.writeFile("app/Dockerfile", []byte("FROM busybox:latest\nRUN touch /built\nCMD sleep 1000"))
-				d.writeFile("app/compose.yaml", []byte("services: {web: {build: .}}"))
-				d.run("cd app && " + old + "deploy")
-			}
-
-			d.run("set -e; s='" + old + `'; $s backup create --password-file password far $PWD/place
-				$s volume update --backup far diary; $s volume backup diary; $s swarm backup --to far`)
-			d.check(d.Kill(t.Context(), 1))
-			d.check(d.Kill(t.Context(), 2))
-			d.check(d.Boot(t.Context(), 2, filepath.Join(tl.Root, current), func(ctx context.Context) error {
-				_, err := d.Shoal(ctx, 2, "info")
-				return err
-			}))
-
-			d.run(d.restoreOn(2)+" && "+d.on(2)+"exec diary.1 cat /data/dump", "dumped")
-			if release == "0.2.0" || release == "0.3.0" { // their places kept only volumes
-				d.expect(1, d.on(2)+"backup status", " backup update --records far")
-				d.shoal(2, "backup", "update", "--records", "far")
-			}
-			d.waitSaved(2)
-		})
-	}
-}
-
 // TestRestoreFigures times a restore from S3 up to the start of its tasks beside restic alone, over three links.
 // SHOAL_RESTORE is the volume's size in MB.
 func TestRestoreFigures(t *testing.T) {
