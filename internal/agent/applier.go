@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/network"
 )
 
@@ -90,7 +91,7 @@ func (n *networkApplier) watchStatus() (networkStatus, <-chan struct{}) {
 // run applies desired states until ctx is done, retrying failures with backoff. It logs an error when it changes.
 // A state that only drains tasks may wait (see [drainBatcher]), and does not count as applied until then.
 func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
-	backoff := minApplyBackoff
+	backoff := wait.NewBackoff(minApplyBackoff, maxApplyBackoff)
 	var retry <-chan time.Time
 	var drains drainBatcher
 	for {
@@ -154,7 +155,7 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 				}
 			}
 
-			backoff = minApplyBackoff
+			backoff.Reset()
 			continue
 		}
 
@@ -162,8 +163,7 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 			log.Error("cannot apply the desired network state", "version", d.Version, "error", err)
 		}
 
-		retry = time.After(backoff)
-		backoff = min(2*backoff, maxApplyBackoff)
+		retry = time.After(backoff.NextBackOff())
 	}
 }
 

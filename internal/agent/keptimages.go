@@ -196,7 +196,8 @@ func (k *imageKeeper) keep(ctx context.Context, img protocol.KeptImage, changed 
 	}
 
 	content := ImageContent(img.Ref, img.Root, img.Index, img.Parts)
-	for attempt, pause := 1, minKeepRetry; ; attempt, pause = attempt+1, min(2*pause, maxKeepRetry) {
+	backoff := wait.NewBackoff(minKeepRetry, maxKeepRetry)
+	for attempt := 1; ; attempt++ {
 		err := k.engine.KeepImage(ctx, content, fetch)
 		switch {
 		case err == nil:
@@ -211,7 +212,7 @@ func (k *imageKeeper) keep(ctx context.Context, img protocol.KeptImage, changed 
 		}
 
 		select {
-		case <-time.After(pause):
+		case <-time.After(backoff.NextBackOff()):
 		case <-changed:
 		case <-ctx.Done():
 			return

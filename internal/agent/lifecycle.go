@@ -337,7 +337,7 @@ func (r *runner) createContainer(ctx, taskCtx context.Context, spec engine.Spec)
 // retryWhileUnavailable calls op, retrying with backoff while the engine is unavailable. Each attempt has its own
 // timeout, and none starts after taskCtx is canceled.
 func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(context.Context) error) error {
-	backoff := minEngineBackoff
+	backoff := wait.NewBackoff(minEngineBackoff, maxEngineBackoff)
 	for {
 		if err := context.Cause(taskCtx); err != nil {
 			return err
@@ -348,12 +348,11 @@ func (r *runner) retryWhileUnavailable(ctx, taskCtx context.Context, op func(con
 			return err
 		}
 
-		r.log.Warn("the container engine is not available", "error", err, "again", backoff)
-		if err := wait.Sleep(taskCtx, backoff); err != nil {
+		pause := backoff.NextBackOff()
+		r.log.Warn("the container engine is not available", "error", err, "again", pause)
+		if err := wait.Sleep(taskCtx, pause); err != nil {
 			return err
 		}
-
-		backoff = min(2*backoff, maxEngineBackoff)
 	}
 }
 
@@ -425,7 +424,7 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 	stopMonitor := r.startMonitor(taskCtx)
 	defer stopMonitor()
 
-	backoff := minEngineBackoff
+	backoff := wait.NewBackoff(minEngineBackoff, maxEngineBackoff)
 	for {
 		ch, err := r.agent.cfg.Engine.Wait(taskCtx, r.containerID, container.WaitConditionNotRunning)
 		if err == nil {
@@ -446,12 +445,11 @@ func (r *runner) waitForExit(ctx, taskCtx context.Context) error {
 			return errdefs.ErrNotFound.WithMessage("No such container: " + r.containerID)
 		}
 
-		r.log.Warn("cannot wait for the container", "container", r.containerID, "error", err, "again", backoff)
-		if err := wait.Sleep(taskCtx, backoff); err != nil {
+		pause := backoff.NextBackOff()
+		r.log.Warn("cannot wait for the container", "container", r.containerID, "error", err, "again", pause)
+		if err := wait.Sleep(taskCtx, pause); err != nil {
 			return err
 		}
-
-		backoff = min(2*backoff, maxEngineBackoff)
 	}
 }
 

@@ -108,7 +108,7 @@ func (o *outbox) acknowledge(sent map[string]pendingStatus) {
 func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID string, log *slog.Logger) {
 	o.wakeSender() // an earlier session may have left statuses behind
 
-	backoff := minStatusBackoff
+	backoff := wait.NewBackoff(minStatusBackoff, maxStatusBackoff)
 	for {
 		select {
 		case <-o.wake:
@@ -131,7 +131,7 @@ func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID stri
 		switch {
 		case err == nil:
 			o.acknowledge(sent)
-			backoff = minStatusBackoff
+			backoff.Reset()
 			continue
 		case ctx.Err() != nil:
 			return
@@ -142,14 +142,12 @@ func (o *outbox) sendLoop(ctx context.Context, rt http.RoundTripper, nodeID stri
 			continue
 		}
 
-		log.Debug("cannot send task statuses", "error", err, "tasks", len(sent), "again", backoff)
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+		pause := backoff.NextBackOff()
+		log.Debug("cannot send task statuses", "error", err, "tasks", len(sent), "again", pause)
+		if wait.Sleep(ctx, pause) != nil {
 			return
 		}
 
-		backoff = min(2*backoff, maxStatusBackoff)
 		o.wakeSender()
 	}
 }

@@ -117,7 +117,8 @@ func (a *Agent) findSwarmCopy(ctx context.Context, image protocol.Image, pullErr
 func (r *runner) waitForSwarmImage(ctx context.Context, ref string) error {
 	image := protocol.Image{Ref: ref}
 	reported := ""
-	for backoff := minFetchBackoff; ; backoff = min(2*backoff, maxFetchBackoff) {
+	backoff := wait.NewBackoff(minFetchBackoff, maxFetchBackoff)
+	for {
 		var err error
 		if cluster.SwarmImageID(ref) != "" {
 			err = r.agent.FetchImage(ctx, image)
@@ -135,7 +136,7 @@ func (r *runner) waitForSwarmImage(ctx context.Context, ref string) error {
 			r.report(swarm.TaskStatePreparing, "preparing", "waiting: "+reported, nil)
 		}
 
-		if err := wait.Sleep(ctx, backoff); err != nil {
+		if err := wait.Sleep(ctx, backoff.NextBackOff()); err != nil {
 			return err
 		}
 	}

@@ -191,7 +191,8 @@ func (r *runner) removeContainer(ctx context.Context) {
 // retryUntilDone calls op with backoff until it succeeds or the container no longer exists. It returns false if ctx
 // is done first. verb names the operation in the log.
 func (r *runner) retryUntilDone(ctx context.Context, verb string, op func() error) bool {
-	for backoff := minEngineBackoff; ; backoff = min(2*backoff, maxEngineBackoff) {
+	backoff := wait.NewBackoff(minEngineBackoff, maxEngineBackoff)
+	for {
 		err := op()
 		if err == nil || errdefs.IsNotFound(err) {
 			return true
@@ -200,8 +201,9 @@ func (r *runner) retryUntilDone(ctx context.Context, verb string, op func() erro
 			return false
 		}
 
-		r.log.Error("cannot "+verb+" the container", "container", r.containerID, "error", err, "again", backoff)
-		if wait.Sleep(ctx, backoff) != nil {
+		pause := backoff.NextBackOff()
+		r.log.Error("cannot "+verb+" the container", "container", r.containerID, "error", err, "again", pause)
+		if wait.Sleep(ctx, pause) != nil {
 			return false
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/pki"
 )
 
@@ -123,7 +124,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 	s.conns.Go(func() { s.join.run(ctx) })
 	s.conns.Go(func() { s.gate.run(ctx, s.cfg.IsStarting) })
-	backoff := time.Millisecond
+	backoff := wait.NewBackoff(time.Millisecond, time.Second)
 	for {
 		c, err := s.listener.Accept()
 		if ctx.Err() != nil {
@@ -139,16 +140,11 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 		if err != nil { // usually out of file descriptors, which is temporary
 			s.cfg.Log.Warn("cannot accept a connection", "error", err)
-			select {
-			case <-time.After(backoff):
-			case <-ctx.Done():
-			}
-
-			backoff = min(2*backoff, time.Second)
+			_ = wait.Sleep(ctx, backoff.NextBackOff()) // the next round notices the end
 			continue
 		}
 
-		backoff = time.Millisecond
+		backoff.Reset()
 		host := hostOf(c.RemoteAddr())
 		if !s.handshakes.acquire(host) {
 			_ = c.Close()

@@ -50,7 +50,7 @@ func recordFailure(cert *cluster.Certificate, err error, now time.Time) {
 // maintain keeps one host's certificate valid until ctx is done.
 func (is *issuer) maintain(ctx context.Context, host string) {
 	var advisedAt time.Time
-	probeDelay := minProbeDelay
+	backoff := wait.NewBackoff(minProbeDelay, maxProbeDelay)
 
 	for ctx.Err() == nil {
 		cert, now := recordOf(is.Store.Snapshot(), host), is.Store.WallClock()
@@ -60,8 +60,7 @@ func (is *issuer) maintain(ctx context.Context, host string) {
 		switch {
 		case delay <= 0:
 			err = is.obtain(ctx, cert)
-			delay = probeDelay
-			probeDelay = min(2*probeDelay, maxProbeDelay)
+			delay = backoff.NextBackOff()
 		case cert.CA == is.settings.Spec.CA && now.Sub(advisedAt).Abs() > adviceInterval:
 			err = is.followAdvice(ctx, cert)
 			delay = 0
@@ -112,12 +111,14 @@ func (is *issuer) obtain(ctx context.Context, old *cluster.Certificate) error {
 // saveOutcome records the outcome of an order. It tries until ctx is done, because a lost outcome means another order,
 // and Let's Encrypt issues a name's certificate only five times a week.
 func (is *issuer) saveOutcome(ctx context.Context, host string, edit func(*cluster.Certificate)) error {
-	for delay := minProbeDelay; ; delay = min(2*delay, maxProbeDelay) {
+	backoff := wait.NewBackoff(minProbeDelay, maxProbeDelay)
+	for {
 		_, err := is.editRecord(context.WithoutCancel(ctx), host, edit)
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
 
+		delay := backoff.NextBackOff()
 		is.Log.Warn("cannot record the outcome of an order", "host", host, "error", err, "again", delay)
 		_ = wait.Sleep(ctx, delay)
 	}

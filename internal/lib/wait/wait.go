@@ -1,10 +1,12 @@
-// Package wait lets time pass for as long as a context allows, and wakes a loop that waits for work. It decides no
-// delay and retries nothing.
+// Package wait lets time pass for as long as a context allows, and wakes a loop that waits for work. Its callers
+// choose the delays, and decide what to retry.
 package wait
 
 import (
 	"context"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 // Sleep waits until d has passed or ctx is done. It returns ctx's cause, which is nil only if ctx is still active, so
@@ -18,6 +20,12 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	}
 
 	return context.Cause(ctx)
+}
+
+// NewBackoff returns pauses that double from first to longest. They have no jitter, so that a simulation can be
+// replayed from its seed.
+func NewBackoff(first, longest time.Duration) *backoff.ExponentialBackOff {
+	return &backoff.ExponentialBackOff{InitialInterval: first, Multiplier: 2, MaxInterval: longest}
 }
 
 // WithGrace returns a context that outlasts ctx by the grace period, for work that should not be cut off halfway.

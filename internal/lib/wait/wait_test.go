@@ -45,3 +45,12 @@ func TestSleep(t *testing.T) {
 		})
 	}
 }
+
+func TestNewBackoffDoublesWithoutJitter(t *testing.T) {
+	backoff := wait.NewBackoff(time.Second, 5*time.Second)
+	for i, want := range []time.Duration{time.Second, 2 * time.Second, 4 * time.Second, 5 * time.Second} {
+		if got := backoff.NextBackOff(); got != want {
+			t.Errorf("pause %d: got %s, want %s", i, got, want)
+		}
+	}
+}

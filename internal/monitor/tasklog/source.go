@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -78,7 +79,8 @@ func (s *source) sendEvent(ctx context.Context, event sourceEvent) bool {
 func (s *source) readWithRetry(ctx context.Context) string {
 	var unreachableSince time.Time
 	warned := false
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	backoff := wait.NewBackoff(minBackoff, maxBackoff)
+	for {
 		prevTime, prevLines := s.lastTime, s.linesAtLastTime
 		err := s.readOnce(ctx)
 		var remote remoteError
@@ -95,7 +97,7 @@ func (s *source) readWithRetry(ctx context.Context) string {
 		if unreachableSince.IsZero() || s.lastTime != prevTime || s.linesAtLastTime != prevLines {
 			unreachableSince = now
 			warned = false
-			backoff = minBackoff
+			backoff.Reset()
 		}
 
 		if s.nodeDown || now.Sub(unreachableSince) >= unreachableTimeout {
@@ -115,9 +117,7 @@ func (s *source) readWithRetry(ctx context.Context) string {
 			}
 		}
 
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return ""
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/lib/logquery"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -96,7 +97,8 @@ func (t *tail) send(messages ...logquery.Message) {
 func (t *tail) followNode(ctx context.Context, node swarm.Node, warned bool) {
 	position := resumePoint{from: cmp.Or(t.starts[node.ID], t.began), newest: map[string]logquery.Cursor{}}
 	lastHeard := time.Now()
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	backoff := wait.NewBackoff(minBackoff, maxBackoff)
+	for {
 		sent := maps.Clone(position.newest)
 		isRepeat := func(l logquery.Line) bool { return l.Cursor().Compare(sent[l.TaskID]) <= 0 }
 
@@ -112,7 +114,7 @@ func (t *tail) followNode(ctx context.Context, node swarm.Node, warned bool) {
 				clear(sent)
 				lastHeard = time.Now()
 				warned = false
-				backoff = minBackoff
+				backoff.Reset()
 			}
 		})
 
@@ -122,9 +124,7 @@ func (t *tail) followNode(ctx context.Context, node swarm.Node, warned bool) {
 			t.send(logquery.Message{Summary: &logquery.Summary{Missing: missing}})
 		}
 
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return
 		}
 	}

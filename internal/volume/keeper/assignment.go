@@ -98,7 +98,8 @@ func (a *assignment) run() {
 	defer working.Wait()
 
 	started := false
-	for backoff := minBackoff; ; backoff = min(2*backoff, checkInterval) {
+	backoff := wait.NewBackoff(minBackoff, checkInterval)
+	for {
 		err := a.reconcile(ctx)
 		switch dataStays := a.home != nil && a.orders.Moving == nil; {
 		case isFull(err) && !dataStays:
@@ -117,8 +118,9 @@ func (a *assignment) run() {
 			}
 		}
 
-		mayRest := err == nil && backoff == checkInterval && a.isAtRest()
-		if wait.Sleep(ctx, backoff) != nil {
+		pause := backoff.NextBackOff()
+		mayRest := err == nil && pause == checkInterval && a.isAtRest()
+		if wait.Sleep(ctx, pause) != nil {
 			return
 		}
 

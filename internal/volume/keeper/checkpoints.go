@@ -225,12 +225,13 @@ func (s *volumeState) reportCheckpoint(result cluster.CheckpointReport) {
 
 // awaitAssignment returns a volume's assignment once the disk agrees with its orders.
 func (k *Keeper) awaitAssignment(ctx context.Context, id string) (*assignment, error) {
-	for backoff := minBackoff; ; backoff = min(2*backoff, checkInterval) {
+	backoff := wait.NewBackoff(minBackoff, checkInterval)
+	for {
 		a, err := k.currentAssignment(id)
 		if !errors.Is(err, errNotReady) {
 			return a, err
 		}
-		if err := wait.Sleep(ctx, backoff); err != nil {
+		if err := wait.Sleep(ctx, backoff.NextBackOff()); err != nil {
 			return nil, err
 		}
 	}

@@ -201,17 +201,19 @@ func (k *Keeper) Run(ctx context.Context) error {
 // WaitUsable waits until a task may use the named volumes. It calls onWait with each new reason why it may not.
 func (k *Keeper) WaitUsable(ctx context.Context, names []string, onWait func(reason string)) error {
 	reported := ""
-	for backoff := minBackoff; ; backoff = min(2*backoff, checkInterval) {
+	backoff := wait.NewBackoff(minBackoff, checkInterval)
+	for {
 		err := k.checkUsable(names)
 		if err == nil {
 			return nil
 		}
 
-		if backoff == checkInterval && err.Error() != reported { // most waits are too short to mention
+		pause := backoff.NextBackOff()
+		if pause == checkInterval && err.Error() != reported { // most waits are too short to mention
 			reported = err.Error()
 			onWait(reported)
 		}
-		if err := wait.Sleep(ctx, backoff); err != nil {
+		if err := wait.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}

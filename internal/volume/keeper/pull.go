@@ -87,9 +87,10 @@ func (p *puller) dialHome(ctx context.Context) (*link.Link, error) {
 		Dial:        p.keeper.cfg.Dial,
 		Log:         p.state.log,
 	}
-	for backoff := minBackoff; ; backoff *= 2 {
+	backoff := wait.NewBackoff(minBackoff, dialTimeout)
+	for {
 		l, err := link.DialNode(ctx, p.orders.HomeAddr, p.orders.Home, cfg)
-		if err == nil || wait.Sleep(ctx, backoff) != nil {
+		if err == nil || wait.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return l, err
 		}
 	}

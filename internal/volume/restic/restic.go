@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -56,7 +58,8 @@ type command struct {
 // run runs a command, and waits for the locks of others.
 func (r *Repository) run(ctx context.Context, c command) error {
 	deadline := time.Now().Add(c.lockWait)
-	for backoff := time.Second; ; backoff = min(2*backoff, time.Minute) {
+	backoff := wait.NewBackoff(time.Second, time.Minute)
+	for {
 		err := r.runOnce(ctx, c)
 		if !errors.Is(err, ErrLocked) {
 			return err
@@ -70,9 +73,8 @@ func (r *Repository) run(ctx context.Context, c command) error {
 			return err
 		}
 
-		select {
-		case <-time.After(backoff + rand.N(backoff)):
-		case <-ctx.Done():
+		pause := backoff.NextBackOff()
+		if wait.Sleep(ctx, pause+rand.N(pause)) != nil {
 			return err
 		}
 	}

@@ -22,6 +22,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // Pull implements engine.Registries.
@@ -174,7 +175,7 @@ func (s *Service) fetchImage(
 		}
 	}
 
-	backoff := s.registries.backoff
+	backoff := wait.NewBackoff(s.registries.backoff, maxRetryWait)
 	for attempt := 1; ; attempt++ {
 		err := s.fetchOnce(ctx, name, from, want, p)
 		if err == nil {
@@ -187,13 +188,9 @@ func (s *Service) fetchImage(
 		}
 
 		s.log.Info("resuming an interrupted pull", "image", name.String(), "error", err)
-		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, backoff.NextBackOff()); err != nil {
+			return err
 		}
-
-		backoff *= 2
 	}
 
 	p.finish()

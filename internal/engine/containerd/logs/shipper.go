@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/logship"
 	"shoal.dev/shoal/internal/lib/durable"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -147,7 +148,8 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 	}
 	defer cp.save()
 
-	for backoff := initialBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	backoff := wait.NewBackoff(initialBackoff, maxBackoff)
+	for {
 		before := cp.pos
 		err := s.shipFrom(ctx, c, sender, cp, func() {
 			if unreachable.Swap(false) {
@@ -159,7 +161,7 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 		}
 
 		if cp.pos != before {
-			backoff = initialBackoff
+			backoff.Reset()
 		}
 
 		if !unreachable.Swap(true) {
@@ -167,11 +169,7 @@ func (s *Shipper) shipWithRetry(ctx context.Context, id string, unreachable *ato
 		}
 
 		cp.save()
-		t := time.NewTimer(backoff)
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			t.Stop()
+		if wait.Sleep(ctx, backoff.NextBackOff()) != nil {
 			return
 		}
 	}
