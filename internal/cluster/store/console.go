@@ -6,10 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // Console returns the settings of the team's console, or nil unless it is served.
@@ -74,8 +72,8 @@ func (s *Snapshot) ConsoleKeyPair(spec cluster.ConsoleSpec) []byte {
 func (s *Snapshot) SecretText(name string) string {
 	if secret, ok := s.SecretByName(name); ok {
 		if payload, ok := Get[*cluster.SecretData](s, secret.ID); ok {
-			data, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), payload.Data) // PowerShell writes UTF-16
-			return strings.TrimSpace(strings.ReplaceAll(string(data), "\uFEFF", ""))
+			// A secret that cat has joined from several files has a byte order mark for each.
+			return strings.TrimSpace(strings.ReplaceAll(string(textfile.ToUTF8(payload.Data)), "\uFEFF", ""))
 		}
 	}
 	return ""

@@ -16,10 +16,7 @@ import (
 // maxFilesShown is how many of a page's files a warning names.
 const maxFilesShown = 3
 
-var (
-	charsetPattern = regexp.MustCompile(`(?i)<meta[^>]*charset\s*=\s*["']?([\w-]{1,30})`)
-	cssURLPattern  = regexp.MustCompile(`(?i)(?:url\(\s*["']?|@import\s+["'])([^"')\s]+)`)
-)
+var cssURLPattern = regexp.MustCompile(`(?i)(?:url\(\s*["']?|@import\s+["'])([^"')\s]+)`)
 
 // checkPageEncoding refuses a maintenance page that was not written in UTF-8, as which the edge serves it. By now the
 // client's JSON encoder or the browser has put U+FFFD in the place of each other byte. ISO-2022-JP passes those, but
@@ -30,13 +27,8 @@ func checkPageEncoding(page string) error {
 		return nil
 	}
 
-	cause := fmt.Sprintf("line %d of the maintenance page is not in UTF-8", strings.Count(page[:i], "\n")+1)
-	declared := charsetPattern.FindStringSubmatch(page)
-	if declared != nil && !strings.EqualFold(declared[1], "utf-8") {
-		return invalidArgument("%s, but in %s: convert the file with\n  iconv -f %[2]s -t UTF-8 OLD.html > NEW.html",
-			cause, declared[1])
-	}
-	return invalidArgument("%s: save the file as UTF-8", cause)
+	return invalidArgument("line %d of the maintenance page is not in UTF-8: save the file as UTF-8",
+		strings.Count(page[:i], "\n")+1)
 }
 
 // warnOfPageFiles names the files that a page loads from its own site, which answers them with the page too.

@@ -9,8 +9,8 @@ import (
 func TestAPageInAnotherEncodingIsRefused(t *testing.T) {
 	w := newEdgeSwarm(t)
 	for page, want := range map[string]string{
-		"<meta charset=\"windows-1252\">\nZur\ufffdck":                                  "line 2 of the",
-		"<meta http-equiv=content-type content='text/html; charset=Shift_JIS'>\x82\xa0": "iconv -f Shift_JIS -t UTF-8",
+		"<meta charset=\"windows-1252\">\nZur\ufffdck": "line 2 of the",
+		"\x82\xa0":             "save the file as UTF-8",
 		"\x1b$B$\"\x1b(B":      "save the file as UTF-8",
 		"<\x00h\x001\x00>\x00": "save the file as UTF-8",
 	} {

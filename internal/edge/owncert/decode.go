@@ -5,11 +5,12 @@ import (
 	"crypto/ecdsa"
 	"crypto/rsa"
 	"crypto/x509"
-	"encoding/base64"
+	"encoding/pem"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
+
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 const (
@@ -20,12 +21,10 @@ const (
 	minCurveBits = 256
 )
 
-// blockPattern finds what encoding/pem skips without a word: a block that is indented, that follows a byte order mark,
-// or that cat has joined to a file without a final newline.
-var blockPattern = regexp.MustCompile(`(?s)-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END [A-Z0-9 ]+-----`)
-
-// block is a block of PEM, with its body still in base64.
-type block struct{ label, body string }
+// markerLines puts each BEGIN and END marker on a line of its own. Without that, encoding/pem skips a block that is
+// indented, that is all on one line, or that cat has joined to a file without a final newline. The empty line
+// ends the headers of an encrypted key.
+var markerLines = strings.NewReplacer("-----BEGIN ", "\n-----BEGIN ", "-----END ", "\n\n-----END ", "-----", "-----\n")
 
 // decodeFile returns the file's one key, and at least one certificate.
 func decodeFile(file []byte) (key crypto.Signer, certs []*x509.Certificate, _ error) {
@@ -36,13 +35,13 @@ func decodeFile(file []byte) (key crypto.Signer, certs []*x509.Certificate, _ er
 
 	for _, b := range blocks {
 		switch {
-		case b.label == "CERTIFICATE":
-			cert, err := x509.ParseCertificate(b.decode())
+		case b.Type == "CERTIFICATE":
+			cert, err := x509.ParseCertificate(b.Bytes)
 			if err != nil {
 				return nil, nil, fmt.Errorf("certificate %d is damaged (%w): save it again", len(certs)+1, err)
 			}
 			certs = append(certs, cert)
-		case strings.HasSuffix(b.label, "PRIVATE KEY"):
+		case strings.HasSuffix(b.Type, "PRIVATE KEY"):
 			next, err := parseKey(b)
 			if err != nil {
 				return nil, nil, err
@@ -63,8 +62,12 @@ func decodeFile(file []byte) (key crypto.Signer, certs []*x509.Certificate, _ er
 	return key, certs, nil
 }
 
-func splitBlocks(file []byte) (blocks []block, _ error) {
-	text := strings.ReplaceAll(string(file), "\x00", "") // makes ASCII of UTF-16, which PowerShell writes
+func splitBlocks(file []byte) (blocks []*pem.Block, _ error) {
+	text := strings.Join(strings.Fields(textfile.Decode(file)), " ")
+	if strings.Contains(text, "B\x00E\x00G\x00I\x00N") {
+		return nil, errors.New("it has UTF-16 without a byte order mark at its start: save each file as UTF-8")
+	}
+
 	begun := strings.Count(text, "-----BEGIN ")
 	if begun == 0 {
 		return nil, errors.New("it is not in PEM, which has a line -----BEGIN CERTIFICATE-----: convert a .pfx " +
@@ -75,31 +78,22 @@ func splitBlocks(file []byte) (blocks []block, _ error) {
 			begun, maxBlocks)
 	}
 
-	for _, match := range blockPattern.FindAllStringSubmatch(text, -1) {
-		blocks = append(blocks, block{label: match[1], body: match[2]})
+	for b, rest := pem.Decode([]byte(markerLines.Replace(text))); b != nil; b, rest = pem.Decode(rest) {
+		blocks = append(blocks, b)
 	}
 	if len(blocks) != begun {
-		return nil, errors.New("a block of PEM lacks its line -----END: save the whole file again")
+		return nil, errors.New("a block of PEM is damaged, or lacks its line -----END: save the whole file again")
 	}
 
 	return blocks, nil
 }
 
-// decode returns the block's bytes, or none if it is damaged.
-func (b block) decode() []byte {
-	der, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(b.body), ""))
-	if err != nil {
-		return nil
-	}
-	return der
-}
-
-func explainMissingCertificate(blocks []block) error {
+func explainMissingCertificate(blocks []*pem.Block) error {
 	for _, b := range blocks {
 		switch {
-		case strings.HasSuffix(b.label, "CERTIFICATE REQUEST"):
+		case strings.HasSuffix(b.Type, "CERTIFICATE REQUEST"):
 			return errors.New("it has only the request for a certificate: use the file that the authority sent back")
-		case b.label == "PKCS7":
+		case b.Type == "PKCS7":
 			return errors.New("its certificates are in PKCS #7: " +
 				"convert them with 'openssl pkcs7 -print_certs -in FILE'")
 		}
@@ -107,15 +101,15 @@ func explainMissingCertificate(blocks []block) error {
 	return errors.New("it has no certificate: put it into one file with the key, as with 'cat chain.pem key.pem'")
 }
 
-func parseKey(b block) (crypto.Signer, error) {
-	if b.label == "ENCRYPTED PRIVATE KEY" || strings.Contains(b.body, "Proc-Type:") {
+func parseKey(b *pem.Block) (crypto.Signer, error) {
+	if b.Type == "ENCRYPTED PRIVATE KEY" || b.Headers["Proc-Type"] != "" {
 		return nil, errors.New("the key is encrypted with a passphrase: remove that with 'openssl pkey -in key.pem'")
 	}
 
-	key, ok := parseAnyKey(b.decode()).(crypto.Signer)
+	key, ok := parseAnyKey(b.Bytes).(crypto.Signer)
 	if !ok {
 		return nil, fmt.Errorf("the block %.30s is damaged, or no key for TLS: "+
-			"use RSA, ECDSA with a named curve of NIST, or Ed25519", b.label)
+			"use RSA, ECDSA with a named curve of NIST, or Ed25519", b.Type)
 	}
 	return key, nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"shoal.dev/shoal/internal/lib/datafile"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // ignoreRule is a line of a .gitignore; see gitignore(5).
@@ -22,7 +23,7 @@ type ignoreRule struct {
 func parseIgnoreRules(files map[string]string) (rules []ignoreRule) {
 	texts := map[string]string{}
 	for folder, text := range files {
-		texts[strings.TrimPrefix(folder+"/", "./")] = strings.TrimPrefix(text, "\ufeff")
+		texts[strings.TrimPrefix(folder+"/", "./")] = string(textfile.ToUTF8([]byte(text)))
 	}
 
 	for _, folder := range slices.Sorted(maps.Keys(texts)) {

@@ -48,9 +48,7 @@ func Decode(data []byte) string { return lineEnds.Replace(string(ToUTF8(data))) 
 
 // ToUTF8 removes a byte order mark, and converts the UTF-16 that PowerShell writes. Data without a mark is unchanged.
 func ToUTF8(data []byte) []byte {
-	decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
-	if err != nil {
-		return data
-	}
+	// This cannot fail: the decoder puts U+FFFD in the place of invalid UTF-16.
+	decoded, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data)
 	return decoded
 }

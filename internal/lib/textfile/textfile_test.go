@@ -17,6 +17,14 @@ func TestDecodeGivesOneTextForEveryEditor(t *testing.T) {
 	}
 }
 
+func TestToUTF8MarksInvalidUTF16(t *testing.T) {
+	for _, saved := range []string{"\xff\xfea\x00b", "\xff\xfea\x00\x00\xd8"} {
+		if got, want := string(ToUTF8([]byte(saved))), "a\ufffd"; got != want {
+			t.Errorf("%q: got %q, want %q", saved, got, want)
+		}
+	}
+}
+
 func TestReadAllStopsAtTheLimit(t *testing.T) {
 	if data, err := ReadAll(strings.NewReader("abc"), "x", 3); string(data) != "abc" || err != nil {
 		t.Errorf("at the limit: got %q and %v, want abc", data, err)

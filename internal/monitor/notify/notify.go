@@ -20,6 +20,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // sendTimeout bounds one attempt, including its claim.
@@ -140,7 +141,7 @@ func readSecret(snap *store.Snapshot, spec *cluster.ReceiverSpec) (string, error
 		return "", fmt.Errorf("secret %s has a driver or a template, which work only for tasks: use a plain one", name)
 	}
 
-	text := strings.TrimRight(strings.TrimPrefix(string(data.Data), "\uFEFF"), "\r\n")
+	text := strings.TrimRight(string(textfile.ToUTF8(data.Data)), "\r\n")
 	if spec.Type == cluster.ReceiverMail {
 		return text, nil
 	}

@@ -140,6 +140,8 @@ func TestDaemonJSON(t *testing.T) {
 		"{\r\n // why\r\n}":      "line 2, column 2: JSON does not allow comments",
 		`{"init": true "a": 1}`:  "expected a comma",
 		`{“debug”: true}`:        "unexpected '“'",
+		"{\x00}\x00":             "UTF-16 without a byte order mark",
+		"\x00{\x00}":             "UTF-16 without a byte order mark",
 		`{"icc": false}`:         `"icc": only Docker's default, true, is supported`,
 	} {
 		write(text)
@@ -245,8 +247,7 @@ func loadText(t *testing.T, text string) Config {
 func TestEncodings(t *testing.T) {
 	const text = `{"debug": true}`
 	wide := strings.Join(strings.Split(text, ""), "\x00")
-	for _, encoded := range []string{"\ufeff" + text, "\xff\xfe" + wide + "\x00",
-		"\xfe\xff\x00" + wide, wide + "\x00"} {
+	for _, encoded := range []string{"\ufeff" + text, "\xff\xfe" + wide + "\x00", "\xfe\xff\x00" + wide} {
 		if !loadText(t, encoded).Debug {
 			t.Errorf("%q was not read", encoded)
 		}

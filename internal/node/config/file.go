@@ -8,6 +8,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // loadFile merges a daemon.json file into c. If the file has unknown keys, it names them in the error and leaves c
@@ -19,7 +21,7 @@ func (c *Config) loadFile(path string) error {
 	}
 
 	fail := func(err error) error { return fmt.Errorf("unable to configure shoald with file %s: %w", path, err) }
-	data = toUTF8(data)
+	data = textfile.ToUTF8(data)
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil
 	}

@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"encoding"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,34 +11,10 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
 )
 
 const jsonSpace = " \t\r\n"
-
-// toUTF8 converts JSON as Windows programs save it, in UTF-16 or with a byte order mark, to plain UTF-8.
-func toUTF8(data []byte) []byte {
-	var order binary.ByteOrder
-	switch {
-	case len(data) < 2:
-	case data[0] == 0xff && data[1] == 0xfe, data[1] == 0:
-		order = binary.LittleEndian
-	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0:
-		order = binary.BigEndian
-	}
-
-	if order != nil {
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-
-		data = []byte(string(utf16.Decode(units)))
-	}
-
-	return bytes.TrimPrefix(data, []byte("\ufeff"))
-}
 
 // listIndex matches the position in a list, which a field's path has from Go 1.27. The line and column say the same.
 var listIndex = regexp.MustCompile(`\.\d+\b`)
@@ -92,6 +67,8 @@ func explainSyntax(data []byte, err *json.SyntaxError) (offset int, cause string
 	found, _ := utf8.DecodeRune(data[offset:])
 	before := bytes.TrimRight(data[:offset], jsonSpace)
 	switch {
+	case found == 0:
+		return offset, "a zero byte, as in UTF-16 without a byte order mark: save the file as UTF-8"
 	case strings.Contains(message, "escape"):
 		return offset, `invalid escape sequence: write a backslash as \\`
 	case strings.Contains(message, "in string literal"):

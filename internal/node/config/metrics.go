@@ -11,6 +11,8 @@ import (
 
 	"github.com/docker/go-connections/tlsconfig"
 	"github.com/docker/go-units"
+
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // minHistorySize has room for two series.
@@ -55,7 +57,7 @@ func (c *Config) MetricsAccess() (token string, config *tls.Config, err error) {
 			return "", nil, fmt.Errorf("metrics-token-file: %w", err)
 		}
 
-		token = strings.TrimSpace(strings.TrimPrefix(string(data), "\uFEFF"))
+		token = strings.TrimSpace(textfile.Decode(data))
 		if !tokenPattern.MatchString(token) {
 			return "", nil, fmt.Errorf("metrics-token-file: %s must hold one word of at least 16 ASCII characters, "+
 				`such as the output of "openssl rand -hex 16"`, c.MetricsTokenFile)

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // File returns the path of the configuration file.
@@ -21,13 +23,14 @@ func (c CommandLine) LoadPlaces() (Config, error) {
 	}
 
 	cfg := Default()
-	data = toUTF8(data)
+	data = textfile.ToUTF8(data)
 
 	var settings map[string]json.RawMessage
 	err = json.Unmarshal(data, &settings)
-	if err != nil && bytes.Contains(data, []byte("-root")) {
+	mayNameRoot := bytes.Contains(data, []byte("-root")) || bytes.ContainsRune(data, 0) // UTF-16 hides the key
+	if err != nil && mayNameRoot {
 		return Config{}, fmt.Errorf("%s is invalid, so the location of the data is unknown: %w; correct the file",
-			c.file, err)
+			c.file, explainJSONError(data, err))
 	}
 
 	for key, value := range settings {

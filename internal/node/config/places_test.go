@@ -13,6 +13,7 @@ func TestLoadPlaces(t *testing.T) {
 		`{"data-root": "/data/", "unknown": 1, "hosts": 2}`: "/data",
 		`{"data-root": "/data",}`:                           "",
 		`{"data-root": 1}`:                                  "",
+		"{\x00}\x00":                                        "",
 		`{"exec-root": ""}`:                                 "",
 	} {
 		file := filepath.Join(t.TempDir(), "daemon.json")

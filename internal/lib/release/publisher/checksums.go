@@ -6,6 +6,8 @@ import (
 	"io"
 	"path"
 	"strings"
+
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // Checksums holds the SHA-256 of files, in lower-case hexadecimal, by their names.
@@ -14,7 +16,7 @@ type Checksums map[string]string
 // ParseChecksums reads the output of sha256sum, also after a Windows editor has saved it. It skips other lines.
 func ParseChecksums(list []byte) Checksums {
 	sums := Checksums{}
-	for line := range strings.Lines(strings.TrimPrefix(string(list), "\ufeff")) {
+	for line := range strings.Lines(textfile.Decode(list)) {
 		if name, sum, ok := parseChecksum(strings.TrimSpace(line)); ok {
 			sums[path.Base(name)] = strings.ToLower(sum)
 		}
