@@ -8,15 +8,15 @@ import (
 	"os/exec"
 	"path"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
+
+	"golang.org/x/mod/semver"
 
 	"shoal.dev/shoal/internal/lib/release"
 )
 
 var (
-	versionPattern = regexp.MustCompile(`(\d+)\.(\d+)(?:\.(\d+))?\S*`)
+	versionPattern = regexp.MustCompile(`(\d+\.\d+(?:\.\d+)?)\S*`)
 
 	errNotInstalled = errors.New("is not installed")
 	errNoVersion    = errors.New("does not report its version")
@@ -25,12 +25,10 @@ var (
 // version is the version that a program reports.
 type version struct {
 	text    string // with any suffix, such as "1.1.5+ds1"
-	numbers [3]int
+	numbers string // without it, since a distribution's suffix is often no valid semantic version
 }
 
-func (v version) isBefore(major, minor, patch int) bool {
-	return slices.Compare(v.numbers[:], []int{major, minor, patch}) < 0
-}
+func (v version) isBefore(other string) bool { return semver.Compare("v"+v.numbers, "v"+other) < 0 }
 
 // parseVersion returns the first version in output.
 func parseVersion(output string) (version, error) {
@@ -39,12 +37,7 @@ func parseVersion(output string) (version, error) {
 		return version{}, errNoVersion
 	}
 
-	v := version{text: match[0]}
-	for i := range v.numbers {
-		v.numbers[i], _ = strconv.Atoi(match[i+1]) // a missing number is 0
-	}
-
-	return v, nil
+	return version{text: match[0], numbers: match[1]}, nil
 }
 
 // askVersion runs a program for its version. An error reads as a sentence after the program's name.
@@ -107,7 +100,7 @@ func (h *Host) checkRunc(ctx context.Context, f *Facts) []Finding {
 // flaws that were fixed up to 1.5.4 after those are minor, or need checkpoints or tmpcopyup, which Shoal does not use.
 func hasKnownEscapes(v version) bool {
 	isEarlyCandidate, _ := regexp.MatchString(`^1\.4\.0[-~]rc\.?[12]\b`, v.text)
-	return v.isBefore(1, 2, 8) || !v.isBefore(1, 3, 0) && v.isBefore(1, 3, 3) || isEarlyCandidate
+	return v.isBefore("1.2.8") || (!v.isBefore("1.3") && v.isBefore("1.3.3")) || isEarlyCandidate
 }
 
 // checkBuilder reports only a problem, and never fails, since a host may build no images.
@@ -125,7 +118,6 @@ func (h *Host) checkBuilder(ctx context.Context, f *Facts) []Finding {
 
 // checkRestic never fails, since a host may make no backups.
 func (h *Host) checkRestic(ctx context.Context, f *Facts) []Finding {
-	oldest, _ := parseVersion(release.MinRestic) // a constant
 	program := f.Restic
 	v, _, err := h.askVersion(ctx, program, "version")
 	if err != nil && isCarried(program, release.Restic) { // it needs a recent glibc; the daemon falls back too
@@ -141,10 +133,10 @@ func (h *Host) checkRestic(ctx context.Context, f *Facts) []Finding {
 		return finding(CheckRestic, Warning, command, "the program %s %s%s", program, err, advice)
 	case isCarried(program, release.Restic):
 		return okFinding(CheckRestic, "version %s, Shoal's own", v.text)
-	case v.isBefore(oldest.numbers[0], oldest.numbers[1], oldest.numbers[2]):
+	case v.isBefore(release.MinRestic):
 		return finding(CheckRestic, Warning, "",
 			"version %s is too old for backups, which need %s; a release of Shoal carries a newer one",
-			v.text, oldest.text)
+			v.text, release.MinRestic)
 	}
 
 	return okFinding(CheckRestic, "version %s", v.text)

@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/mod/semver"
 
 	"shoal.dev/shoal/internal/lib/release"
 )
@@ -100,11 +101,5 @@ func probeProgram(path string) (program, error) {
 
 // isAtLeast reports whether p is of the given version, MAJOR.MINOR, or later.
 func (p program) isAtLeast(version string) bool {
-	return slices.Compare(parseVersion(p.version), parseVersion(version)) >= 0
-}
-
-func parseVersion(text string) []int {
-	var major, minor int
-	_, _ = fmt.Sscanf(text, "%d.%d", &major, &minor) // what is no version counts as the oldest
-	return []int{major, minor}
+	return semver.Compare(semver.MajorMinor("v"+p.version), "v"+version) >= 0 // what is no version is the oldest
 }
