@@ -74,14 +74,7 @@ func (b networkBackend) Networks(ctx context.Context, filters map[string][]strin
 		return nil, err
 	}
 
-	out := []network.Inspect{}
-	for _, nw := range all {
-		if f.Match(&nw) {
-			out = append(out, nw)
-		}
-	}
-
-	return out, nil
+	return f.Select(all), nil
 }
 
 func (b networkBackend) Network(ctx context.Context, ref, scope string, verbose bool) (*network.Inspect, error) {

@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // setting is a part of a spec as a person reads it. One with neither a value nor parts is unset.
@@ -231,7 +232,7 @@ func (d describer) findName(id string) string {
 func (d describer) describeKnownType(v any) (s setting, ok bool) {
 	switch v := v.(type) {
 	case time.Duration:
-		return setting{value: formatDuration(v)}, true
+		return setting{value: timespec.Format(v)}, true
 	case os.FileMode:
 		return setting{value: fmt.Sprintf("%04o", uint32(v))}, true
 	case []byte:
@@ -319,18 +320,6 @@ func (d describer) describeFile(id string, file *swarm.ConfigReferenceFileTarget
 
 	rest.Name = ""
 	return d.newElement(file.Name, value, rest)
-}
-
-// formatDuration leaves out units that are zero at the end: 5m, not 5m0s.
-func formatDuration(d time.Duration) string {
-	text := d.String()
-	if d != 0 && d%time.Minute == 0 {
-		text = strings.TrimSuffix(text, "0s")
-	}
-	if d != 0 && d%time.Hour == 0 {
-		text = strings.TrimSuffix(text, "0m")
-	}
-	return text
 }
 
 // formatSize returns a size as flags take it. Where a unit would round it, it is in bytes.

@@ -553,10 +553,8 @@ func TestFilter(t *testing.T) {
 		}
 
 		var got []string
-		for _, n := range all {
-			if f.Match(&n) {
-				got = append(got, n.Name)
-			}
+		for _, n := range f.Select(all) {
+			got = append(got, n.Name)
 		}
 
 		if strings.Join(got, " ") != test.want {

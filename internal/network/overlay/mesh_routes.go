@@ -22,7 +22,7 @@ func (k *Kernel) addMeshRoutes(have, want *mesh) error {
 		}
 
 		k.recordChange("neighbour %s", a)
-		for _, n := range peerEntries(links.tunnel, a, underlay) {
+		for _, n := range tunnelEntries(links.tunnel, a, nextHopMAC(a), underlay) {
 			if err := k.nl.NeighSet(n); err != nil {
 				return fmt.Errorf("tunnel to %s at %s: %w", a, underlay, err)
 			}
@@ -143,7 +143,7 @@ func (k *Kernel) pruneMeshRoutes(have, want *mesh) error {
 		}
 
 		k.recordChange("neighbour %s", a)
-		for _, n := range peerEntries(links.tunnel, a, underlay) {
+		for _, n := range tunnelEntries(links.tunnel, a, nextHopMAC(a), underlay) {
 			if err := k.nl.NeighDel(n); err != nil && !isGone(err) {
 				return fmt.Errorf("remove tunnel to %s: %w", a, err)
 			}
@@ -180,35 +180,6 @@ func (k *Kernel) removeMesh() error {
 	}
 
 	return errors.Join(errs...)
-}
-
-// peerEntries returns the kernel entries for a node's next hop: the FDB entry (MAC to tunnel address) and the ARP or
-// NDP entry (IP to MAC). An IPv6 next hop needs only the latter.
-func peerEntries(tunnel int, a, underlay netip.Addr) []*netlink.Neigh {
-	mac := nextHopMAC(a)
-	entry := &netlink.Neigh{
-		LinkIndex:    tunnel,
-		Family:       int(network.FamilyOf(a)),
-		State:        netlink.NUD_PERMANENT,
-		IP:           a.AsSlice(),
-		HardwareAddr: mac,
-	}
-	if a.Is6() {
-		return []*netlink.Neigh{entry}
-	}
-
-	fdbEntry := &netlink.Neigh{
-		LinkIndex:    tunnel,
-		Family:       unix.AF_BRIDGE,
-		State:        netlink.NUD_PERMANENT,
-		Flags:        netlink.NTF_SELF,
-		HardwareAddr: mac,
-	}
-	if underlay.IsValid() {
-		fdbEntry.IP = underlay.AsSlice()
-	}
-
-	return []*netlink.Neigh{fdbEntry, entry}
 }
 
 // taskRoute returns the host route to task address a: through the tunnel via hop, or over the bridge if hop is zero.

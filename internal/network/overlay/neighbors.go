@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -67,11 +68,10 @@ func remoteNeighbors(o *network.Overlay, self string) map[netip.Addr]neighbor {
 	return out
 }
 
-// neighborEntries returns the kernel entries for a remote address: the VXLAN FDB entry (MAC to node), the bridge FDB
-// entry (MAC to VXLAN port) and the ARP or NDP entry (IP to MAC). An IPv6 address needs only the last.
-func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
-	mac := net.HardwareAddr(nb.mac[:])
-	proxy := &netlink.Neigh{
+// tunnelEntries returns the kernel entries for an address behind a tunnel: the VXLAN FDB entry (MAC to node) and the
+// ARP or NDP entry (IP to MAC). An IPv6 address needs only the latter.
+func tunnelEntries(tunnel int, a netip.Addr, mac net.HardwareAddr, underlay netip.Addr) []*netlink.Neigh {
+	entry := &netlink.Neigh{
 		LinkIndex:    tunnel,
 		Family:       int(network.FamilyOf(a)),
 		State:        netlink.NUD_PERMANENT,
@@ -79,7 +79,7 @@ func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 		HardwareAddr: mac,
 	}
 	if a.Is6() {
-		return []*netlink.Neigh{proxy}
+		return []*netlink.Neigh{entry}
 	}
 
 	fdbEntry := &netlink.Neigh{
@@ -89,21 +89,28 @@ func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
 		Flags:        netlink.NTF_SELF,
 		HardwareAddr: mac,
 	}
-	if nb.tunnelAddr.IsValid() {
-		fdbEntry.IP = nb.tunnelAddr.AsSlice()
+	if underlay.IsValid() {
+		fdbEntry.IP = underlay.AsSlice()
 	}
 
-	return []*netlink.Neigh{
-		fdbEntry,
-		{
-			LinkIndex:    tunnel,
-			Family:       unix.AF_BRIDGE,
-			State:        netlink.NUD_NOARP,
-			Flags:        netlink.NTF_MASTER,
-			HardwareAddr: mac,
-		},
-		proxy,
+	return []*netlink.Neigh{fdbEntry, entry}
+}
+
+// neighborEntries returns the [tunnelEntries] of a remote address, and between those of an IPv4 address the bridge FDB
+// entry (MAC to VXLAN port).
+func neighborEntries(tunnel int, a netip.Addr, nb neighbor) []*netlink.Neigh {
+	entries := tunnelEntries(tunnel, a, nb.mac[:], nb.tunnelAddr)
+	if a.Is6() {
+		return entries
 	}
+
+	return slices.Insert(entries, 1, &netlink.Neigh{
+		LinkIndex:    tunnel,
+		Family:       unix.AF_BRIDGE,
+		State:        netlink.NUD_NOARP,
+		Flags:        netlink.NTF_MASTER,
+		HardwareAddr: nb.mac[:],
+	})
 }
 
 // readNeighbors reads the segment's neighbors from the kernel. An IPv4 address that lacks one of its three entries

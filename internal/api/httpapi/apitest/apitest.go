@@ -7,7 +7,6 @@ package apitest
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -91,7 +90,7 @@ func (n Networks) Networks(_ context.Context, filters map[string][]string) ([]ne
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(n.LocalNetworks(), func(i network.Inspect) bool { return !f.Match(&i) }), nil
+	return f.Select(n.LocalNetworks()), nil
 }
 
 // Network implements [httpapi.Networks].
