@@ -125,10 +125,9 @@ func TestInstallFromSource(t *testing.T) {
 	t.Setenv("GOFLAGS", "-trimpath -modcacherw")
 	shell(t, dir, "go build -C clone -o ../cloned/ ./cmd/shoal")
 
-	// The invented version must stay out of the real module cache, which serves the dependencies. That must also
-	// have those that go.work replaces.
-	shell(t, dir, `GOWORK=off go mod -C clone graph >/dev/null
-		GOWORK=off go list -C clone -deps ./cmd/shoal >/dev/null
+	// The invented version must stay out of the real module cache, which serves the dependencies.
+	shell(t, dir, `go mod -C clone graph >/dev/null
+		go list -C clone -deps ./cmd/shoal >/dev/null
 		export GOPROXY=file://$PWD/proxy,file://$(go env GOMODCACHE)/cache/download
 		GOMODCACHE=$PWD/cache GOSUMDB=off GOBIN=$PWD/installed go install shoal.dev/shoal/cmd/shoal@v0.999.0`)
 
