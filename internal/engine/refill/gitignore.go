@@ -11,7 +11,8 @@ import (
 	"shoal.dev/shoal/internal/lib/textfile"
 )
 
-// ignoreRule is a line of a .gitignore; see gitignore(5).
+// ignoreRule is a line of a .gitignore; see gitignore(5). go-git's matcher differs from Git: after "*.jpg" and
+// "!uploads/" it does not ignore uploads/a.jpg, which a deploy would then delete.
 type ignoreRule struct {
 	folder      string   // of that file, with a slash at its end unless it is the top
 	parts       []string // of the pattern, from that folder
