@@ -196,7 +196,9 @@ var foreign = []struct {
 	// link hands Raft its streams, as Raft's own interface.
 	{"github.com/hashicorp/raft", []string{"internal/cluster/consensus", "internal/link", "test/sim", "bench/scale"}},
 	{"github.com/prometheus/client_golang", []string{"internal/monitor/prometheus"}},
-	{"github.com/aws", []string{"cmd/shoal-aws/internal/aws", "cmd/shoal-cloud/internal/aws"}},
+	{"github.com/aws", []string{"cmd/shoal-aws/internal/aws", "cmd/shoal-cloud/internal/aws", "internal/volume/restic"}},
+	// The daemon and the client take only the signer. The SDK's clients take minutes to compile.
+	{"github.com/aws/aws-sdk-go-v2/service", []string{"cmd/shoal-aws/internal/aws", "cmd/shoal-cloud/internal/aws"}},
 	{"github.com/hetznercloud", []string{"cmd/shoal-cloud/internal/hetzner", "lab/cloudtest"}},
 	{"github.com/coreos/go-oidc/v3", []string{"internal/api/console/team"}},
 	{"github.com/go-git", []string{"cmd/shoal/internal/deploy/git"}},

@@ -133,7 +133,9 @@ func TestProbeBucket(t *testing.T) {
 func TestS3Signature(t *testing.T) {
 	req := httptest.NewRequest(http.MethodGet, "https://examplebucket.s3.amazonaws.com/?lifecycle=", nil)
 	bucket := s3Bucket{id: "id", secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", region: defaultRegion}
-	bucket.sign(req, "", time.Date(2013, 5, 24, 0, 0, 0, 0, time.UTC))
+	if err := bucket.sign(req, "", time.Date(2013, 5, 24, 0, 0, 0, 0, time.UTC)); err != nil {
+		t.Fatal(err)
+	}
 
 	const want = "Signature=fea454ca298b7da1c68078a5d1bdbfbbe0d65c699e0f91ac7a200a0136783543"
 	if got := req.Header.Get("Authorization"); !strings.HasSuffix(got, want) {

@@ -2,7 +2,6 @@ package restic
 
 import (
 	"context"
-	"crypto/hmac"
 	"crypto/md5"
 	"crypto/sha256"
 	"encoding/base64"
@@ -17,6 +16,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/aws"
+	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -27,7 +29,7 @@ const (
 	maxS3AnswerBytes = 1 << 20
 )
 
-// s3Bucket probes a bucket's protection. These few requests do not justify an SDK in the daemon.
+// s3Bucket probes a bucket's protection. These few requests do not justify the SDK's client in the daemon.
 type s3Bucket struct {
 	url        url.URL // in path style
 	folder     string  // the repository's, or empty
@@ -38,7 +40,7 @@ type s3Bucket struct {
 // s3Request is a request for an object, or else for the bucket.
 type s3Request struct {
 	method, object string
-	query          string // in canonical form
+	query          string
 	body           string
 }
 
@@ -169,7 +171,9 @@ func (b *s3Bucket) send(ctx context.Context, r s3Request, into any) error {
 		sum := md5.Sum([]byte(r.body))
 		req.Header.Set("Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
 	}
-	b.sign(req, r.body, time.Now())
+	if err := b.sign(req, r.body, time.Now()); err != nil {
+		return err
+	}
 
 	// The signature is valid for one host only.
 	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -205,34 +209,12 @@ func decodeS3Answer(status int, region string, body []byte, into any) error {
 	return nil
 }
 
-// sign adds a signature of version 4 to a request whose query is in canonical form.
-func (b *s3Bucket) sign(req *http.Request, body string, now time.Time) {
-	const algorithm = "AWS4-HMAC-SHA256"
-	hash := func(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
-	mac := func(key []byte, text string) []byte {
-		h := hmac.New(sha256.New, key)
-		h.Write([]byte(text))
-		return h.Sum(nil)
-	}
+// sign adds a signature of version 4 to a request.
+func (b *s3Bucket) sign(req *http.Request, body string, now time.Time) error {
+	sum := fmt.Sprintf("%x", sha256.Sum256([]byte(body)))
+	req.Header.Set("X-Amz-Content-Sha256", sum)
 
-	date := now.UTC().Format("20060102T150405Z")
-	headers := fmt.Sprintf("host:%s\nx-amz-content-sha256:%s\nx-amz-date:%s\n", req.URL.Host, hash(body), date)
-	signedHeaders := "host;x-amz-content-sha256;x-amz-date"
-	if sum := req.Header.Get("Content-MD5"); sum != "" {
-		headers, signedHeaders = "content-md5:"+sum+"\n"+headers, "content-md5;"+signedHeaders
-	}
-
-	canonical := []string{req.Method, req.URL.EscapedPath(), req.URL.RawQuery, headers, signedHeaders, hash(body)}
-	scope := []string{date[:8], b.region, "s3", "aws4_request"}
-
-	key := []byte("AWS4" + b.secret)
-	for _, part := range scope {
-		key = mac(key, part)
-	}
-	toSign := []string{algorithm, date, strings.Join(scope, "/"), hash(strings.Join(canonical, "\n"))}
-
-	req.Header.Set("X-Amz-Date", date)
-	req.Header.Set("X-Amz-Content-Sha256", hash(body))
-	req.Header.Set("Authorization", fmt.Sprintf("%s Credential=%s/%s, SignedHeaders=%s, Signature=%x",
-		algorithm, b.id, strings.Join(scope, "/"), signedHeaders, mac(key, strings.Join(toSign, "\n"))))
+	signer := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }) // S3 escapes a path only once
+	key := aws.Credentials{AccessKeyID: b.id, SecretAccessKey: b.secret}
+	return signer.SignHTTP(req.Context(), key, req, sum, "s3", b.region, now)
 }
