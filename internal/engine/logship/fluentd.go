@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
+	"io"
 	"maps"
 	"math"
 	"net"
@@ -16,9 +17,13 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+	"github.com/hashicorp/go-msgpack/v2/codec"
 
 	"shoal.dev/shoal/internal/engine"
 )
+
+// maxAckBytes bounds what is read of the server's acknowledgment, which has about 30 bytes.
+const maxAckBytes = 1 << 10
 
 // fluentd implements the forward mode of Fluentd's forward protocol v1: [tag, [[time, record], ...], options] in
 // MessagePack. Fluent Bit and Vector accept it too.
@@ -114,13 +119,8 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 		return nil
 	}
 
-	var m msgpack
-	m.writeArrayHeader(3)
-	m.writeString(f.tag)
-	m.writeArrayHeader(len(lines))
+	var events [][]any
 	for _, l := range lines {
-		m.writeArrayHeader(2)
-		m.writeTime(l.Time, f.subSecond)
 		record := map[string]string{"source": l.Stream, "log": lineText(l)}
 		maps.Copy(record, f.metadata)
 		if isPartial(l) || l.Partial.Last {
@@ -133,7 +133,7 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 			record["partial_last"] = strconv.FormatBool(p.Last)
 		}
 
-		m.writeMap(record)
+		events = append(events, []any{f.formatTime(l.Time), record})
 	}
 
 	options := map[string]string{}
@@ -143,25 +143,24 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 		options["chunk"] = base64.StdEncoding.EncodeToString(id[:])
 	}
 
-	m.writeMap(options)
+	format := &codec.MsgpackHandle{WriteExt: true} // the current specification, which has extensions
+	var message []byte
+	if err := codec.NewEncoderBytes(&message, format).Encode([]any{f.tag, events, options}); err != nil {
+		return err
+	}
+
 	return f.withConn(ctx, func(conn net.Conn) error {
-		if _, err := conn.Write(m.buf); err != nil || !f.ack {
+		if _, err := conn.Write(message); err != nil || !f.ack {
 			return err
 		}
 
-		var want msgpack
-		want.writeMap(map[string]string{"ack": options["chunk"]})
-		got := make([]byte, len(want.buf))
-		for n := 0; n < len(got); {
-			k, err := conn.Read(got[n:])
-			if err != nil {
-				return fmt.Errorf("no acknowledgment from the server: %w", err)
-			}
-
-			n += k
+		var answer struct {
+			Ack string `codec:"ack"`
 		}
-
-		if !bytes.Contains(got, []byte(options["chunk"])) {
+		if err := codec.NewDecoder(io.LimitReader(conn, maxAckBytes), format).Decode(&answer); err != nil {
+			return fmt.Errorf("no acknowledgment from the server: %w", err)
+		}
+		if answer.Ack != options["chunk"] {
 			return fmt.Errorf("the server acknowledged a different batch")
 		}
 
@@ -169,49 +168,10 @@ func (f *fluentd) Send(ctx context.Context, lines []engine.LogLine) error {
 	})
 }
 
-// msgpack encodes the subset of MessagePack that the forward protocol needs.
-type msgpack struct{ buf []byte }
-
-func (m *msgpack) writeArrayHeader(n int) {
-	if n < 16 {
-		m.buf = append(m.buf, 0x90|byte(n))
-		return
+// formatTime returns t as Unix seconds or, with subSecond, as the protocol's EventTime.
+func (f *fluentd) formatTime(t time.Time) any {
+	if !f.subSecond {
+		return uint64(t.Unix())
 	}
-	m.buf = binary.BigEndian.AppendUint32(append(m.buf, 0xdd), uint32(n))
-}
-
-func (m *msgpack) writeString(s string) {
-	switch n := len(s); {
-	case n < 32:
-		m.buf = append(m.buf, 0xa0|byte(n))
-	case n < 1<<8:
-		m.buf = append(m.buf, 0xd9, byte(n))
-	default:
-		m.buf = binary.BigEndian.AppendUint32(append(m.buf, 0xdb), uint32(n))
-	}
-
-	m.buf = append(m.buf, s...)
-}
-
-func (m *msgpack) writeMap(all map[string]string) {
-	if n := len(all); n < 16 {
-		m.buf = append(m.buf, 0x80|byte(n))
-	} else {
-		m.buf = binary.BigEndian.AppendUint32(append(m.buf, 0xdf), uint32(n))
-	}
-
-	for _, k := range slices.Sorted(maps.Keys(all)) {
-		m.writeString(k)
-		m.writeString(all[k])
-	}
-}
-
-// writeTime appends t as Unix seconds or, with subSecond, as the protocol's EventTime.
-func (m *msgpack) writeTime(t time.Time, subSecond bool) {
-	if subSecond {
-		m.buf = binary.BigEndian.AppendUint32(append(m.buf, 0xd7, 0), uint32(t.Unix()))
-		m.buf = binary.BigEndian.AppendUint32(m.buf, uint32(t.Nanosecond()))
-		return
-	}
-	m.buf = binary.BigEndian.AppendUint64(append(m.buf, 0xcf), uint64(t.Unix()))
+	return &codec.RawExt{Data: binary.BigEndian.AppendUint64(nil, uint64(t.Unix())<<32|uint64(t.Nanosecond()))}
 }

@@ -281,14 +281,14 @@ func decodeMsgpack(t *testing.T, r *bufio.Reader) any {
 		return string(take(int(c & 0x1f)))
 	case c == 0xd9:
 		return string(take(int(take(1)[0])))
-	case c == 0xdb:
-		return string(take(int(binary.BigEndian.Uint32(take(4)))))
-	case c == 0xdd:
-		return list(int(binary.BigEndian.Uint32(take(4))))
-	case c == 0xdf:
-		return dict(int(binary.BigEndian.Uint32(take(4))))
-	case c == 0xcf:
-		return time.Unix(int64(binary.BigEndian.Uint64(take(8))), 0).UTC()
+	case c == 0xda:
+		return string(take(int(binary.BigEndian.Uint16(take(2)))))
+	case c == 0xdc:
+		return list(int(binary.BigEndian.Uint16(take(2))))
+	case c == 0xde:
+		return dict(int(binary.BigEndian.Uint16(take(2))))
+	case c == 0xce:
+		return time.Unix(int64(binary.BigEndian.Uint32(take(4))), 0).UTC()
 	case c == 0xd7:
 		b := take(9)
 		return time.Unix(int64(binary.BigEndian.Uint32(b[1:])), int64(binary.BigEndian.Uint32(b[5:]))).UTC()
