@@ -35,11 +35,11 @@ func NewFilter(want map[string][]string) (Filter, error) {
 
 // Select returns the networks that match. The result is never nil, since the API answers with a list.
 func (f Filter) Select(all []network.Inspect) []network.Inspect {
-	return slices.DeleteFunc(append([]network.Inspect{}, all...), func(n network.Inspect) bool { return !f.matches(&n) })
+	return slices.DeleteFunc(append([]network.Inspect{}, all...), func(n network.Inspect) bool { return !f.Match(&n) })
 }
 
-// matches reports whether n matches every key. A key needs one matching value, except "label", which needs all.
-func (f Filter) matches(n *network.Inspect) bool {
+// Match reports whether n matches every key. A key needs one matching value, except "label", which needs all.
+func (f Filter) Match(n *network.Inspect) bool {
 	predefined := isPredefined(n.Name) || n.Ingress
 	for k, values := range f {
 		if len(values) == 0 {
