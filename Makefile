@@ -173,22 +173,21 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 test-ci: ci-tools ## what CI adds: the race detector, all foreign clients and the rarer paths
 	@$(CRUN) env SHOAL_WALK=share $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
 
-# The releases from which the long tests upgrade, as VERSION=COMMIT. 07d73c82, soon after 0.4.0, counts as one.
-RELEASES       = 0.1.0=e2472d3d 0.2.0=c7b18bf9 0.3.0=3f53b719 0.4.0=246dd6cd 07d73c82=07d73c82 0.5.0=60ca0bc9
-RELEASES      += 0.6.0=9f68fd6f 0.7.0=f05c0e33
-RELEASE_CLONES = $(foreach r,$(RELEASES),bin/releases/$(firstword $(subst =, ,$r)))
+# The release before, from which the long tests upgrade a running swarm.
+PREVIOUS_VERSION = 0.7.0
+PREVIOUS_COMMIT  = 2e60fa40
 
 # Every test at its full size. A stopped run resumes on the same commit.
 FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
 FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
 FULL_SIZE += SHOAL_YEAR_DEPLOYS=$(DEPLOYS) SHOAL_YEAR_ROUNDS=$(ROUNDS) SHOAL_PATRONI_CUTS=20
 FULL_SIZE += SHOAL_EVERY_PAIR=1 SHOAL_FAILOVERS=20 SHOAL_CHECKPOINT_FILES='5000 50000' SHOAL_NAPS=1000 SHOAL_GUESTBOOKS=50
-FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_RELEASES='$(notdir $(RELEASE_CLONES))'
+FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_PREVIOUS=$(CURDIR)/bin/previous
 FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
 FULL_SIZE += SHOAL_WALK=all SHOAL_SEED=$(FIRST)
 
 test-long: export GOTOOLCHAIN = $(RELEASE_GO)
-test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea bin/traefik bin/docker-testing $(RELEASE_CLONES) bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
+test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea bin/traefik bin/docker-testing bin/previous bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)' \
 		-shard '$(SHARD)' -limit '$(LIMIT)'
@@ -420,11 +419,11 @@ docker-client:
 clients: docker-client bin/prometheus ## Docker's client, buildx, Compose, Traefik, cAdvisor and Prometheus
 	@echo "Building the foreign clients into bin/clients."
 	@ln -sf ../prometheus/usr/bin/prometheus ../prometheus/usr/bin/promtool bin/clients
-	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/compose -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/compose github.com/docker/compose/v2/cmd
-	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/compose -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/docker-buildx \
-		-ldflags "-X github.com/docker/buildx/version.Version=$$(GOWORK=off go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
-	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/traefik -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
-	@$(COUNTED) GOWORK=off CGO_ENABLED=0 go build -C compat/testdata/cadvisor -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/cadvisor .
+	@$(COUNTED) CGO_ENABLED=0 go build -C compat/compose -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/compose github.com/docker/compose/v2/cmd
+	@$(COUNTED) CGO_ENABLED=0 go build -C compat/compose -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/docker-buildx \
+		-ldflags "-X github.com/docker/buildx/version.Version=$$(go list -C compat/compose -m -f '{{.Version}}' github.com/docker/buildx)" github.com/docker/buildx/cmd/buildx
+	@$(COUNTED) CGO_ENABLED=0 go build -C compat/testdata/traefik -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/traefik .
+	@$(COUNTED) CGO_ENABLED=0 go build -C compat/testdata/cadvisor -v -trimpath -buildvcs=false -o $(CURDIR)/bin/clients/cadvisor .
 
 # Only the checks of the console's page need these. Building it does not.
 web-tools: $(WEB)/node_modules/.package-lock.json ## Chromium, TypeScript, Prettier and axe-core
@@ -499,13 +498,9 @@ bin/firewalld:
 bin/old-nft:
 	@DEBIAN_SUITE=bullseye sh dist/programs.sh packages $(notdir $(HOST)) $@ nftables libnftables1 libnftnl11
 
-# Old releases get today's versions of the modules that a proxy may refuse.
-bin/releases/%:
-	rm -rf $@.tmp && git clone -q --no-checkout . $@.tmp && git -C $@.tmp checkout -q $(patsubst $*=%,%,$(filter $*=%,$(RELEASES)))
-	cp -r go.work go.work.sum $@.tmp && cp -r dist/rosetta $@.tmp/dist
-	for module in go.etcd.io/etcd/raft/v3 github.com/hashicorp/raft github.com/hashicorp/go-metrics; do \
-		go work edit -replace "$$module=$$(go list -m -f '{{.Path}}@{{.Version}}' $$module)" $@.tmp/go.work || exit; done
-	$(MAKE) -C $@.tmp build
+bin/previous:
+	rm -rf $@.tmp && git clone -q --no-checkout . $@.tmp && git -C $@.tmp checkout -q $(PREVIOUS_COMMIT)
+	$(MAKE) -C $@.tmp build VERSION=$(PREVIOUS_VERSION)
 	mv $@.tmp $@
 
 include dist/client.mk

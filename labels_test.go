@@ -21,7 +21,10 @@ var (
 )
 
 // notLabels lists the strings of the code that only look like labels.
-var notLabels = []string{"shoal.autoscale", "shoal.ipv4-address", "shoal.service", "shoal.slice"}
+var notLabels = []string{
+	"shoal.autoscale", "shoal.ipv4-address", "shoal.service", "shoal.slice",
+	"shoal.behavior", "shoal.corrections", // package migrate removes these
+}
 
 func TestLabelsPageMatchesTheCode(t *testing.T) {
 	var documented []string

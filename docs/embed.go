@@ -6,7 +6,7 @@ import "embed"
 
 // Pages holds the manual's Markdown files and their pictures. It leaves out the pages for contributors.
 //
-//go:embed *.md guides/*.md reference/*.md releases/*.md *.svg console/*.png
+//go:embed *.md guides/*.md reference/*.md *.svg console/*.png
 var Pages embed.FS
 
 //go:generate go run ./generate

@@ -67,22 +67,16 @@ func TestCanariesSeeWhatVisitorsSee(t *testing.T) {
 	}
 }
 
-// TestCanariesAfterUpgradeOfOneManager has the edge of 0.3.0 beside the current one, which takes over its counts.
+// TestCanariesAfterUpgradeOfOneManager has the previous edge beside the current one, which takes over its counts.
 func TestCanariesAfterUpgradeOfOneManager(t *testing.T) {
-	old := releaseClone(t, "0.3.0")
-	tl := openTestLab(t)
-	current := filepath.Join(tl.Root, tl.Shoald)
-	tl.Shoald = filepath.Join(old, "bin", "shoald")
-	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 3}))
+	tl := newPreviousLab(t, lab.Options{Nodes: 3})
 	tl.createSwarm(3, 3)
 	tl.enableEdge(1)
 	tl.createRelease("half", tl.buildRelease())
 	tl.waitPlainSites([]int{1, 2, 3}, "half")
 	tl.visit(30, []int{1, 2, 3}, "half")
 
-	follower := tl.waitLeader(1, time.Minute)%3 + 1
-	tl.check(tl.replaceDaemon(follower, current))
-	tl.waitVersionReported(follower)
+	tl.upgrade(tl.waitLeader(1, time.Minute)%3 + 1)
 	tl.shoal(1, "service", "update", "--detach", "--args", "/release half", "half")
 	if got, want := tl.waitOutcome("half"), "rollback completed: canaries failed"; !strings.Contains(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -10,10 +10,10 @@ import (
 	"shoal.dev/shoal/test/need"
 )
 
-// TestCarriedRuntimes takes a machine from 0.3.0 and the host's crun to an archive's programs alone, and back.
+// TestCarriedRuntimes takes a machine from the release before and the host's crun to an archive's programs alone.
 // Its containers run on, and pass their health checks.
 func TestCarriedRuntimes(t *testing.T) {
-	old := releaseClone(t, "0.3.0")
+	old := filepath.Dir(findPrevious(t))
 	lt := newTestLabWith(t, lab.Options{Nodes: 1, Off: true}).bootBare(1)
 	redis := filepath.Join(lt.Root, "bin/software/redis-7")
 	if _, err := os.Stat(redis); err != nil {
@@ -33,15 +33,12 @@ func TestCarriedRuntimes(t *testing.T) {
 			shoal inspect -f '{{.Name}} {{.HostConfig.Runtime}}' $(shoal ps -q) | sort | xargs`, name), want)
 	}
 
-	installOld := fmt.Sprintf("make -s -C %q install; systemctl restart shoal\n", old)
+	installOld := fmt.Sprintf("%s make -s -C %q install; systemctl restart shoal\n", allowUnoptimized, old)
 	lt.onMachine(1, installOld+fmt.Sprintf("tar -C %q -c . | shoal load", redis))
 	start("first", "/first crun")
 
 	lt.onMachine(1, `for p in $(which crun runc); do mount --bind /dev/null $p; done`)
 	lt.onMachine(1, laptopDir(lt.Lab)+"/shoal setup; shoal doctor || true", "ran with shoal-runc and shoal-crun")
 	start("second", "/first crun /second crun")
-
-	lt.onMachine(1, "rm /usr/local/bin/shoal-crun\n"+installOld)
-	start("third", "/first crun /second crun /third runc")
-	lt.onMachine(1, "shoal rm -f first second third")
+	lt.onMachine(1, "shoal rm -f first second")
 }

@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// Shoal runs bin/shoal against host n and returns its trimmed standard output. If the command fails, the error is a
+// Shoal runs the client against host n and returns its trimmed standard output. If the command fails, the error is a
 // [*ClientError].
 func (l *Lab) Shoal(ctx context.Context, n int, args ...string) (string, error) {
 	socket, err := filepath.Rel(l.Root, l.Host(n).Socket)
 	if err != nil {
 		return "", err
 	}
-	return l.runClient(ctx, filepath.Join("bin", "shoal"), socket, args...)
+	return l.runClient(ctx, l.Client, socket, args...)
 }
 
 // runClient runs an Engine API client in the root of the clone.

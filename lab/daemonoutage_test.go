@@ -70,10 +70,10 @@ func TestRequestsDoNotDependOnTheDaemon(t *testing.T) {
 	})
 }
 
-// TestUpgradeTakesRootFromDNS replaces the server of 0.5.0, which is root, while a task looks up names. The task has a
+// TestUpgradeReplacesDNSServer replaces the server of the release before while a task looks up names. The task has a
 // resolver of its own, which only root can reach.
-func TestUpgradeTakesRootFromDNS(t *testing.T) {
-	old := filepath.Join(releaseClone(t, "0.5.0"), "bin/shoald")
+func TestUpgradeReplacesDNSServer(t *testing.T) {
+	old := filepath.Join(findPrevious(t), "shoald")
 	ol := outageLab{previewLab: previewLab{followLab: followLab{testLab: newTestLab(t, 1)}}}
 	ol.check(ol.replaceDaemon(1, old))
 	ol.shoal(1, "swarm", "init", "--advertise-addr", ol.Host(1).Addr)

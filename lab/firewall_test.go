@@ -86,37 +86,3 @@ func TestBehindUfw(t *testing.T) {
 		t.Errorf("got %s, want no further advice", report)
 	}
 }
-
-// TestUpgradeNamesClosedPorts upgrades two nodes whose accepts pass over the admin's rules.
-func TestUpgradeNamesClosedPorts(t *testing.T) {
-	old := releaseClone(t, "0.3.0")
-	lt := newTestLabWith(t, lab.Options{Nodes: 2, Off: true}).bootBare(2)
-	for n := 1; n <= 2; n++ {
-		lt.onMachine(n, fmt.Sprintf(`make -s -C %q install
-			sed -i '0,/{/s//{"firewall": "manage",/' /etc/shoal/daemon.json
-			iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER
-			iptables -A DOCKER-USER -i eth0 -p tcp -m conntrack --ctorigdstport 8096:8097 --ctdir ORIGINAL -j DROP
-			systemctl start shoal`, old))
-	}
-
-	lt.createSwarm(2, 1)
-	lt.run(`shoal up admin@198.18.0.1 && shoal service create --detach --publish 8080:80 --publish 8096:80 hello:1`)
-	lt.shoal(2, "run", "--detach", "--publish", "8097:80", "hello:1")
-
-	const onManager, onWorker = "DOCKER-USER will close 8096/tcp\n", "DOCKER-USER will close 8096/tcp, 8097/tcp\n"
-	worker := lt.Host(2).Addr
-	lt.run("shoal upgrade --dry-run", onManager, onWorker)
-	lt.expect(1, "echo n | script -qec 'shoal upgrade' /dev/null", "not confirmed", nothingChanged)
-	lt.waitPortState(worker, "8096", true)
-	lt.waitPortState(worker, "8097", true)
-
-	if before, _, _ := strings.Cut(lt.run("shoal upgrade node2"), "[1/1]"); !strings.Contains(before, onWorker) {
-		t.Errorf("got %q before the first node, want %q", before, onWorker)
-	}
-
-	lt.onMachine(1, laptopDir(lt.Lab)+"/shoal setup", onManager)
-	lt.waitPortState(lt.Host(1).Addr, "8096", false)
-	lt.waitPortState(worker, "8096", false)
-	lt.waitPortState(worker, "8097", false)
-	lt.waitPortState(worker, "8080", true)
-}

@@ -78,6 +78,8 @@ type Lab struct {
 	Root string
 	// Shoald is the path of the daemon binary, absolute or relative to Root.
 	Shoald string
+	// Client is the program that [Lab.Shoal] runs.
+	Client string
 	// Images is the directory of OCI layouts that the registry serves.
 	Images string
 	// Out receives progress messages. It may be nil.
@@ -96,7 +98,12 @@ func Open(root string) (*Lab, error) {
 		return nil, err
 	}
 
-	return &Lab{Root: abs, Shoald: filepath.Join("bin", "shoald"), Images: filepath.Join("bin", "images")}, nil
+	return &Lab{
+		Root:   abs,
+		Shoald: filepath.Join("bin", "shoald"),
+		Client: filepath.Join("bin", "shoal"),
+		Images: filepath.Join("bin", "images"),
+	}, nil
 }
 
 // FindRoot returns the nearest directory with a go.mod, searching upward from the working directory.

@@ -8,9 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"shoal.dev/shoal/lab"
-	"shoal.dev/shoal/test/need"
 )
 
 // runWithToken runs the outside client against node 1, and returns all that it has printed.
@@ -149,71 +146,4 @@ services:
 	wantRefusal("shoal env accept -p blog", "compose", "-f", file, "build")
 	tl.shoal(1, "env", "accept", "-p", "blog", "--allow", wantRefusal("variable TOOL", "env", "accept", "-p", "blog"))
 	tl.shoal(1, "deploy", "-f", file)
-}
-
-// TestUpgradeWithOperatorsVariables upgrades a swarm in which an operator has stored variables for a Git deployment with
-// --unfenced. That restarts nothing, and does not bless the value that was never deployed.
-func TestUpgradeWithOperatorsVariables(t *testing.T) {
-	need.Programs(t, "git")
-	old := filepath.Join(releaseClone(t, "0.5.0"), "bin")
-	tl := openTestLab(t)
-	tl.Shoald = filepath.Join(old, "shoald")
-	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 1}))
-	tl.createSwarm(1, 1)
-
-	fl, m := tl.serveGit(), mixedSwarm{testLab: tl}
-	operator := tl.createToken(1, "ci", "operator:shop")
-	meant, other := t.TempDir(), t.TempDir()
-	commit := func(image string) string {
-		return fl.commit("shop", "Use "+image, map[string]string{"compose.yaml": `services:
-  web: {image: "hello:1", environment: ["WORKERS=${WORKERS:-1}"]}
-  host: {image: "` + image + `", environment: ["LEVEL=${LEVEL:-1}"], volumes: ["${DATA_DIR:-` + meant + `}:/host:ro"]}
-`})
-	}
-
-	commit("hello:1")
-	fl.createSecret("shop", "shop_git", gitToken)
-	m.runClient(old, 1, "stack", "follow", "--unfenced", "--git", fl.url+"shop", "--secret", "shop_git",
-		"--ca", fl.caFile, "shop")
-	tl.mustRunWithToken(operator, "env", "set", "--no-deploy", "-p", "shop", "WORKERS=2", "LEVEL=2")
-	tl.mustRunWithToken(operator, "stack", "sync", "shop")
-	tl.mustRunWithToken(operator, "env", "set", "--no-deploy", "-p", "shop", "DATA_DIR="+other)
-
-	listTasks := func() string { return tl.shoal(1, "stack", "ps", "--format", "{{.ID}} {{.DesiredState}}", "shop") }
-	before := listTasks()
-	wantSameTasks := func(event string) {
-		t.Helper()
-		if got := listTasks(); got != before {
-			t.Fatalf("after %s: got the tasks\n%s\nwant\n%s", event, got, before)
-		}
-	}
-
-	tl.check(tl.replaceDaemon(1, filepath.Join(tl.Root, "bin", "shoald")))
-	tl.waitVersionReported(1)
-	wantSameTasks("the upgrade")
-
-	out, err := tl.runWithToken(operator, "stack", "sync", "shop")
-	if err == nil || !strings.Contains(out, "has stored variable DATA_DIR") || strings.Contains(out, "LEVEL") {
-		t.Fatalf("got %v and\n%s\nwant a refusal for DATA_DIR alone", err, out)
-	}
-	if out, err := m.tryClient(old, 1, "env", "set", "-p", "shop", "WORKERS=3"); err == nil {
-		t.Fatalf("an admin's client of 0.5 has deployed the operator's folder:\n%s", out)
-	}
-	wantSameTasks("the refusals")
-
-	tl.shoal(1, "env", "rm", "--no-deploy", "-p", "shop", "DATA_DIR")
-	tl.mustRunWithToken(operator, "stack", "sync", "shop")
-	wantSameTasks("a sync of the same commit")
-
-	// The operator's ordinary work goes on, and holds up the admin-only service until an admin accepts it.
-	tl.mustRunWithToken(operator, "env", "set", "-p", "shop", "WORKERS=4")
-	commit("hello:2")
-	out, err = tl.runWithToken(operator, "stack", "sync", "shop")
-	if err == nil || !strings.Contains(out, "env accept") {
-		t.Fatalf("got %v and\n%s\nwant a refusal that says how to accept", err, out)
-	}
-
-	tl.shoal(1, "env", "set", "--no-deploy", "-p", "shop", "WORKERS=4")
-	tl.mustRunWithToken(operator, "stack", "sync", "shop")
-	fl.waitPrints(1, "service inspect --format {{.Spec.TaskTemplate.ContainerSpec}} shop_host", "hello:2", meant)
 }

@@ -62,30 +62,15 @@ func TestReachLasts(t *testing.T) {
 	rl.wantTable("after a reload of ufw")
 }
 
-// TestReachAfterUpgrade begins with 0.3.0, which also shows that the probes find what is open.
+// TestReachAfterUpgrade tries the table on containers that the release before has started.
 func TestReachAfterUpgrade(t *testing.T) {
-	old := releaseClone(t, "0.3.0")
-	tl := openTestLab(t)
-	current := filepath.Join(tl.Root, tl.Shoald)
-	tl.Shoald = filepath.Join(old, "bin", "shoald")
-	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 2}))
-	rl := newReachLab(tl)
-
-	wrong, _ := rl.tryTable()
-	for _, row := range []string{rowOther, rowForged, rowTunnel} {
-		if !slices.ContainsFunc(wrong, func(p *probe) bool { return p.row == row }) {
-			t.Errorf("the probes find nothing open in 0.3.0 for %q", row)
-		}
-	}
+	m := newPreviousLab(t, lab.Options{Nodes: 2})
+	rl := newReachLab(m.testLab)
+	rl.deploy("listed")
 
 	before := slices.Concat(rl.listContainers(1), rl.listContainers(2))
-	rl.wantRefusal(1, []string{"newer version"}, "stack", "deploy", "-c", "lab/testdata/reach/listed.yaml", "listed")
-	rl.check(rl.replaceDaemon(1, current))
-	rl.waitVersionReported(1)
-	rl.wantOlderNodeLeftOut()
-
-	rl.check(rl.replaceDaemon(2, current))
-	rl.deploy("listed")
+	m.upgrade(1)
+	rl.check(rl.replaceDaemon(2, filepath.Join(m.current, "shoald")))
 	rl.deployPreviews()
 	rl.wantTable("after the upgrade")
 
@@ -93,20 +78,6 @@ func TestReachAfterUpgrade(t *testing.T) {
 	for _, c := range before {
 		if !slices.Contains(after, c) && !c.isOneOff {
 			t.Errorf("the upgrade has restarted %s", c.name)
-		}
-	}
-}
-
-// wantOlderNodeLeftOut deploys the lists while node2 does not know them.
-func (rl reachLab) wantOlderNodeLeftOut() {
-	rl.shoal(1, "stack", "deploy", "--detach", "-c", "lab/testdata/reach/listed.yaml", "listed")
-	rl.waitRunning(1, "listed_public", 1, time.Minute, 2)
-	rl.waitRunning(1, "listed_none", 1, time.Minute, 2)
-	rl.waitNetworks()
-
-	for n, want := range map[int]bool{1: true, 2: false} {
-		if ports := rl.runOn(n, "nft list map ip shoal ports"); strings.Contains(ports, "8002") != want {
-			rl.t.Errorf("node%d has the port with a list: got %s, want %v", n, ports, want)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func TestReadyMeansReachable(t *testing.T) {
 	tl.shoal(1, "network", "create", "-d", "overlay", "back")
 	for _, m := range mistakes {
 		tl.shoal(1, strings.Fields(fmt.Sprintf("service create -d --name %s -l shoal.http=http://%[1]s.test=3000 "+
-			"-l shoal.reading=compose -l shoal.corrections=0.4 -l shoal.behavior=0.5 %s", m.service, m.args))...)
+			"-l shoal.reading=compose %s", m.service, m.args))...)
 	}
 
 	for _, m := range mistakes {

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -230,24 +229,6 @@ func (d diaryLab) serveOutside() *atomic.Int32 {
 	go func() { _ = server.Serve(listener) }()
 	d.t.Cleanup(func() { server.Close() })
 	return &calls
-}
-
-// TestRestoreFromTheFirstRelease restores a backup file of 0.1.0, which had no backup repositories.
-func TestRestoreFromTheFirstRelease(t *testing.T) {
-	bin := filepath.Join(releaseClone(t, listReleases(t)[0]), "bin")
-	tl := openTestLab(t)
-	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 2, Daemons: map[int]string{1: filepath.Join(bin, "shoald")}}))
-
-	backup := filepath.Join(t.TempDir(), "backup")
-	tl.runOn(1, "set -e; s='"+bin+"/shoal -H unix://"+tl.Host(1).Socket+`'
-		$s swarm init --advertise-addr `+tl.Host(1).Addr+`
-		echo kept | $s secret create key -
-		$s service create --detach --name old --secret key busybox sleep 1d
-		$s swarm backup `+backup)
-	tl.check(tl.Kill(t.Context(), 1))
-
-	tl.shoal(2, "swarm", "restore", "--advertise-addr", tl.Host(2).Addr, backup)
-	tl.waitOutput(2, "kept", "exec", "old.1", "cat", "/run/secrets/key")
 }
 
 // TestRestoreFigures times a restore from S3 up to the start of its tasks beside restic alone, over three links.

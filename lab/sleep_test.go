@@ -216,50 +216,6 @@ func TestPreviewsSleep(t *testing.T) {
 	sl.check(err)
 }
 
-// TestUpgradeWhileAsleep gives 0.5.0 the label, which it ignores. The stack must sleep after the upgrade, and
-// run again after a downgrade.
-func TestUpgradeWhileAsleep(t *testing.T) {
-	old := filepath.Join(releaseClone(t, "0.5.0"), "bin")
-	sl := newSleepLab(t, lab.Options{})
-	sl.check(sl.replaceDaemon(1, filepath.Join(old, "shoald")))
-
-	sl.createSwarm(1, 1)
-	sl.enableEdge(1)
-	sl.shoal(1, "secret", "create", "key", sl.writeTempFile("old"))
-	withLabel := sl.writeTempFile(strings.ReplaceAll(sleepingShop, "AFTER", "10s"))
-	sl.wantRefusal(1, []string{"needs a newer version of Shoal"}, "deploy", "-f", withLabel)
-	sl.shoal(1, "deploy", "-f", sl.writeTempFile(strings.ReplaceAll(sleepingShop, "shoal.sleep-after: AFTER", "")))
-	for _, service := range []string{"shop_web", "shop_db"} {
-		// Only an old client sends the label to an old manager.
-		inspected := sl.shoal(1, "service", "inspect", "-f", "{{.Version.Index}} {{json .Spec}}", service)
-		version, spec, _ := strings.Cut(inspected, " ")
-		spec = strings.Replace(spec, `"Labels":{`, `"Labels":{"shoal.sleep-after":"10s",`, 1)
-
-		status, got := sl.callAPI(1, http.MethodPost, "/services/"+service+"/update?version="+version, spec)
-		if status != http.StatusOK {
-			t.Fatal(got)
-		}
-	}
-	sl.wantRefusal(1, []string{"upgrade"}, "stack", "maintenance", "shop")
-
-	sl.check(sl.replaceDaemon(1, filepath.Join(sl.Root, "bin/shoald")))
-	sl.waitAsleep("shop")
-	sl.check(sl.checkPage("shop", "", "version: 1"))
-	sl.waitAsleep("shop")
-
-	sl.check(sl.replaceDaemon(1, filepath.Join(old, "shoald")))
-	sl.waitFor(time.Minute, "the old version runs the stack", func(context.Context) error {
-		return sl.checkPage("shop", "", "version: 1")
-	})
-
-	sl.check(sl.replaceDaemon(1, filepath.Join(sl.Root, "bin/shoald")))
-	sl.waitAsleep("shop")
-	sl.shoal(1, "stack", "maintenance", "shop")
-	if status, page, err := sl.request("shop", ""); status != http.StatusServiceUnavailable {
-		t.Errorf("in maintenance: got %d %q, %v; want 503", status, page, err)
-	}
-}
-
 const (
 	// maxMemoryForSleepers is what 49 further stacks may add to Shoal's own memory, in kB. It guards against a
 	// regression: the goal is 15 MB, and bench/README.md has today's figure.

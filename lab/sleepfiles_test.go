@@ -120,14 +120,14 @@ func TestSleepKeepsFilesAndLogs(t *testing.T) {
 	})
 }
 
-// TestUpgradeKeepsFilesOfSleepers lets 0.6.0 put stacks to sleep, whose files it would lose.
+// TestUpgradeKeepsFilesOfSleepers lets the release before put stacks to sleep.
 func TestUpgradeKeepsFilesOfSleepers(t *testing.T) {
-	old := filepath.Join(releaseClone(t, "0.6.0"), "bin")
-	sl := newSleepLab(t, lab.Options{})
-	sl.check(sl.replaceDaemon(1, filepath.Join(old, "shoald")))
+	m := newPreviousLab(t, lab.Options{Nodes: 1})
+	sl := sleepLab{m.testLab}
 	hostnames := sl.deployNotes()
 
-	sl.check(sl.replaceDaemon(1, filepath.Join(sl.Root, "bin/shoald")))
+	sl.check(sl.replaceDaemon(1, filepath.Join(m.current, "shoald")))
+	m.useClient(m.current)
 	sl.pruneAll()
 	sl.waitLeader(1, time.Minute)
 	sl.waitVersionReported(1)

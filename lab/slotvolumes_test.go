@@ -36,8 +36,8 @@ func (f folder) deploy(compose string, flags ...string) string {
 	return out
 }
 
-// TestImageVolumesStay follows the data in an image's VOLUME from a task that has it in an anonymous volume, as those of
-// 0.3.0 do, through all that used to lose it.
+// TestImageVolumesStay follows the data in an image's VOLUME from a task that has it in an anonymous volume, as in
+// the mode swarm, through a change of the mode, a crash, a release, a drain and the stack's removal.
 func TestImageVolumesStay(t *testing.T) {
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 1)
@@ -65,23 +65,22 @@ services:
 		tl.waitOutput(1, strings.ReplaceAll(rows, " ", "\n"), "exec", "shop_db.1", "cat", "/own/rows")
 	}
 
-	deploy(1, "--reading", "swarm")
+	deploy(1, "--mode", "swarm")
 	want("1")
-	deploy(1, "--reading", "compose")
-	_, _ = tl.tryShoal(1, "exec", "shop_db.1", "killall", "-9", "sleep") // the exec may die with its container
+	deploy(1, "--mode", "compose")
 	want("1 1")
+	_, _ = tl.tryShoal(1, "exec", "shop_db.1", "killall", "-9", "sleep") // the exec may die with its container
+	want("1 1 1")
 	deploy(2)
-	want("1 1 2")
+	want("1 1 1 2")
 
-	deploy(2, "--accept-corrections=0.4")
-	want("1 1 2 2")
 	node := tl.shoal(1, "service", "ps", "-f", "desired-state=running", "--format", "{{.Node}}", "shop_db")
 	tl.shoal(1, "node", "update", "--availability", "drain", node)
-	want("1 1 2 2 2")
+	want("1 1 1 2 2")
 
 	tl.shoal(1, "stack", "rm", "--wait", "shop")
 	deploy(3)
-	want("1 1 2 2 2 3")
+	want("1 1 1 2 2 3")
 }
 
 // TestProgramsStartAsUnderCompose has a seed without `restart`, and a server that is unhealthy until its own name answers

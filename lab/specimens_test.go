@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 
 	"golang.org/x/mod/semver"
@@ -18,6 +20,7 @@ const (
 	sinceImageVolumes    = "0.4.0" // an image's VOLUME has a name, and so a backup
 	sinceTrimmedSecrets  = "0.4.0" // a secret that is only a variable loses its CR
 	sinceStoredVariables = "0.5.0"
+	sinceExternalNames   = "0.5.0" // an external volume's name keeps the project's prefix
 	sinceCheckpoints     = "0.5.0" // the stack cafe
 	sinceSetAsideCode    = "0.6.0" // data that is set aside names the revision that ran with it
 )
@@ -40,6 +43,7 @@ func TestSpecimens(t *testing.T) {
 				h.checkFacts(s.listRecords())
 				h.checkFacts(s.listFiles())
 				h.checkFacts(s.listFilesWithoutBackup())
+				s.checkFirstDeploy(h)
 				s.checkRestorePoints(h)
 			})
 
@@ -194,6 +198,43 @@ func (s specimen) listFilesWithoutBackup() (facts []specimenFact) {
 	}
 	return facts
 }
+
+// checkFirstDeploy deploys the unchanged project of shop. That replaces no task, unless today's rules give the stack
+// another volume or password. Then the deploy is refused until a person allows it.
+func (s specimen) checkFirstDeploy(h specimenHost) {
+	if !s.has(sinceComposeMode) {
+		return
+	}
+
+	const deploy = "cd shop && shoal deploy"
+	const listTasks = "shoal stack ps --format '{{.ID}} {{.DesiredState}}' shop;"
+	const listRecords = "shoal config ls -q | sort; shoal secret ls -q | sort"
+	if s.has(sinceExternalNames) {
+		tasks := h.run(listTasks)
+		h.run(deploy)
+		h.waitPrints(listTasks, tasks)
+		return
+	}
+
+	before := h.run(listTasks + listRecords)
+	refusal := h.run("cd shop && ! shoal deploy")
+	h.waitPrints(listTasks+listRecords, before)
+
+	allow := allowFlag.FindString(refusal)
+	namesPassword := strings.Contains(refusal, "shop_password")
+	if allow == "" || !strings.Contains(refusal, "uploads") || namesPassword == s.has(sinceTrimmedSecrets) {
+		h.t.Fatalf("got the refusal\n%s\nwant the volume, the password if it changes, and the --allow to pass", refusal)
+	}
+
+	h.run(deploy + " " + allow)
+	h.checkFacts([]specimenFact{
+		{`shoal exec shop_db.1 sh -c 'printf %s "$PASSWORD"'`, "password of shop"},
+		{"shoal exec shop_db.1 cat /data/file", "data of shop"},
+		{"shoal exec shop_db.1 cat /state/file", "state of shop"},
+	})
+}
+
+var allowFlag = regexp.MustCompile(`--allow[ =]\S+`)
 
 // checkRestorePoints reads the data that a volume's restore has set aside. It then takes the stack cafe to its
 // checkpoint, and to the data that its rollback has set aside. No backup holds any of these.

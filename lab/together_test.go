@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"shoal.dev/shoal/lab"
 )
 
 const idleService = `
@@ -146,54 +144,4 @@ volumes: {aa: {}, bb: {}, 0many: {}}
 	other := nodes[(slices.Index(nodes, home)+1)%len(nodes)]
 	tl.shoal(1, "volume", "move", strings.Fields(advice)[0], other)
 	f.waitFrom("writer", "sub", "ls /data")
-}
-
-// TestUpgradeLeavesFolderRunning deploys with 0.3.0 the keys whose meaning has changed since.
-func TestUpgradeLeavesFolderRunning(t *testing.T) {
-	old := releaseClone(t, "0.3.0")
-	tl := openTestLab(t)
-	tl.Shoald = filepath.Join(old, "bin", "shoald")
-	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 3}))
-	tl.createSwarm(3, 3)
-
-	f := tl.newFolder()
-	file := idleService + fmt.Sprintf(`
-services:
-  db: {build: ., init: true, command: sleep 9999, volumes: [/own], tmpfs: ["/run:exec"], deploy: *quick}
-  vpn: {<<: *idle, volumes: [/state], networks: {default: {ipv4_address: 10.77.0.5}}}
-  app: {<<: *idle, network_mode: "service:vpn", ipc: "service:vpn", volumes: ["%s:/data"]}
-  proxy: {<<: *idle, volumes: ["/var/run/docker.sock:/docker.sock"], environment: {A: "{{1}}"}}
-networks:
-  default: {ipam: {config: [{subnet: 10.77.0.0/24, ip_range: 10.77.0.128/25}]}}
-`, t.TempDir())
-	f.write("Dockerfile", "FROM busybox\nVOLUME /data\n")
-	f.write(".dockerignore", "compose.yaml\n")
-	f.write("compose.yaml", file)
-
-	m := mixedSwarm{testLab: tl, old: filepath.Join(old, "bin"), current: filepath.Join(tl.Root, "bin")}
-	m.runClient(m.old, 1, "deploy", "-p", "shop", "-f", filepath.Join(f.dir, "compose.yaml"))
-	for n := 1; n <= 3; n++ {
-		tl.check(tl.replaceDaemon(n, filepath.Join(m.current, "shoald")))
-		tl.waitVersionReported(n)
-	}
-
-	f.waitFrom("db", "row", "echo row | tee /data/f /own/f")
-	tasks, home := tl.shoal(1, "stack", "ps", "-q", "shop"), f.nodeOf("app")
-	f.deploy(file)
-	tl.shoal(1, "swarm", "finish-upgrade")
-	f.deploy(file)
-	if got := tl.shoal(1, "stack", "ps", "-q", "shop"); got != tasks {
-		t.Fatalf("got the tasks %q from an unchanged folder, want %q", got, tasks)
-	}
-
-	f.deploy(strings.Replace(file, `ipc: "service:vpn", `, "", 1), "--accept-corrections=0.4")
-	tl.waitFor(2*time.Minute, "all tasks on "+home, func(context.Context) error {
-		for _, service := range []string{"db", "vpn", "app", "proxy"} {
-			if node := f.nodeOf(service); node != home {
-				return fmt.Errorf("%s is on %q", service, node)
-			}
-		}
-		return nil
-	})
-	f.waitFrom("db", "row\nrow", "cp /bin/busybox /run/cat; /run/cat /data/f /own/f")
 }

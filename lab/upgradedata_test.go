@@ -16,26 +16,18 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-// TestUpgradeKeepsRestorePoints has 0.6.0 take checkpoints, and set data aside in an automatic rollback and in a
-// restore. After an upgrade, all of them are in the timeline, and restore by name.
+// TestUpgradeKeepsRestorePoints has the release before take checkpoints, and set data aside in an automatic rollback
+// and in a restore. After an upgrade with two power cuts, all of them are in the timeline, and restore by name.
 func TestUpgradeKeepsRestorePoints(t *testing.T) {
-	old := filepath.Join(releaseClone(t, "0.6.0"), "bin")
+	s := makeOldRestorePoints(t)
+	s.check(s.replaceDaemon(1, filepath.Join(s.current, "shoald")))
+	s.useClient(s.current)
+	s.cutPowerAndBoot()
+	s.waitVersionReported(1)
 
-	t.Run("unfinished", func(t *testing.T) {
-		s := makeOldRestorePoints(t, old)
-		s.check(s.replaceDaemon(1, filepath.Join(s.current, "shoald")))
-		s.restoreEachPoint()
-	})
-
-	t.Run("power cuts", func(t *testing.T) {
-		s := makeOldRestorePoints(t, old)
-		s.check(s.replaceDaemon(1, filepath.Join(s.current, "shoald")))
-		s.cutPowerAndBoot()
-		s.waitVersionReported(1)
-		s.shoal(1, "swarm", "finish-upgrade")
-		s.cutPowerAndBoot()
-		s.restoreEachPoint()
-	})
+	s.shoal(1, "swarm", "finish-upgrade")
+	s.cutPowerAndBoot()
+	s.restoreEachPoint()
 }
 
 // oldRestorePoints is a worker's stack with restore points from before the upgrade.
@@ -59,15 +51,14 @@ var oldPoints = []oldRestorePoint{
 	{"data of revision 2, set aside by a restore", "a b c", "2"},
 }
 
-func makeOldRestorePoints(t *testing.T, old string) oldRestorePoints {
-	tl := openTestLab(t)
-	tl.Shoald = filepath.Join(old, "shoald")
-	tl.check(tl.Up(t.Context(), lab.Options{Nodes: 1, Small: &lab.SmallServer{}}))
+func makeOldRestorePoints(t *testing.T) oldRestorePoints {
+	m := newPreviousLab(t, lab.Options{Nodes: 1, Small: &lab.SmallServer{}})
+	tl, old := m.testLab, m.old
 	tl.createSwarm(1, 1)
 
 	p := &workerProject{testLab: tl, name: "shop", dir: t.TempDir()}
 	tl.check(os.WriteFile(filepath.Join(p.dir, "compose.yaml"), fmt.Appendf(nil, workerStack, p.name), 0o600))
-	s := oldRestorePoints{mixedSwarm{testLab: tl, old: old, current: filepath.Join(tl.Root, "bin")}, p}
+	s := oldRestorePoints{m, p}
 	addNote := func(name string) {
 		tl.runOn(1, fmt.Sprintf("cd %s/_data && mkdir -p notes && touch notes/%s && sync -f .", p.volumeDir(""), name))
 	}

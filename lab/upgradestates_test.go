@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -24,10 +23,10 @@ services:
 	maintenanceNotice = "We are back at noon."
 )
 
-// TestUpgradeKeepsStates upgrades a busy server from 0.6.0 while one stack sleeps, one is in maintenance, and one has
-// checkpoints and set-aside data. The upgrade must not wake the first or open the second at any moment.
+// TestUpgradeKeepsStates upgrades a busy server while one stack sleeps, one is in maintenance, and one has
+// restore points. The upgrade must not wake the first or open the second at any moment.
 func TestUpgradeKeepsStates(t *testing.T) {
-	s := makeOldRestorePoints(t, filepath.Join(releaseClone(t, "0.6.0"), "bin"))
+	s := makeOldRestorePoints(t)
 	sl := sleepLab{s.testLab}
 	edge := s.enableEdge(1)
 	s.shoal(1, "secret", "create", "key", s.writeTempFile("old"))
@@ -46,10 +45,8 @@ func TestUpgradeKeepsStates(t *testing.T) {
 
 	traffic := s.startTraffic(1, requestInterval)
 	stopVisits := sl.visitDuringMaintenance("closed")
-	s.check(s.replaceDaemon(1, filepath.Join(s.current, "shoald")))
-	s.waitVersionReported(1)
+	s.upgrade(1)
 	edge.waitEdgeReplaced(1, oldEdge)
-	s.shoal(1, "swarm", "finish-upgrade")
 	traffic.stop()
 	s.check(stopVisits())
 

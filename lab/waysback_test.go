@@ -164,15 +164,6 @@ func TestDatabasesGoBackAndForth(t *testing.T) {
 	d.runOn(1, "mountpoint "+d.dataDir("shop_postgres"))
 }
 
-// runLogged runs the client without a time limit, and logs all that it prints.
-func (m mixedSwarm) runLogged(programs string, args ...string) (string, error) {
-	m.t.Helper()
-	began := time.Now()
-	out, err := m.tryClient(programs, 1, args...)
-	m.t.Logf("$ shoal %s (%s)\n%s", strings.Join(args, " "), time.Since(began).Round(time.Second/10), out)
-	return out, err
-}
-
 func (d databasesLab) dataDir(volume string) string {
 	return filepath.Join(d.Host(1).Data, "engine/volumes", volume, "_data")
 }

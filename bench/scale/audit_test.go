@@ -8,8 +8,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -64,7 +62,6 @@ func newScaler(b *testing.B, onDisk bool) func(context.Context) {
 	plane, done, err := newControlPlane(b.Context(), onDisk)
 	must(nil, err)
 	b.Cleanup(func() { must(nil, done()) })
-	must(plane.store.Update(b.Context(), func(tx *store.Tx) error { return tx.RequireLevel(cluster.Level3, "audit") }))
 
 	ctl := control.New(nil)
 	ctl.Activate(&control.Manager{Store: plane.store, ReadBarrier: func(context.Context) error { return nil }})

@@ -57,7 +57,7 @@ func newControlPlane(ctx context.Context, onDisk bool) (p *controlPlane, done fu
 		store.NewLocal(p.store)
 	}
 
-	sw := &cluster.Swarm{}
+	sw := &cluster.Swarm{Level: cluster.Level}
 	sw.ID = cluster.SingletonID
 
 	ingress := &cluster.Network{}
@@ -171,7 +171,7 @@ func (p *controlPlane) propose(ctx context.Context, groups []store.Group) error 
 func (p *controlPlane) addNodes(ctx context.Context, count int) error {
 	all := make([]cluster.Object, count)
 	for i := range all {
-		n := &cluster.Node{}
+		n := &cluster.Node{Level: cluster.Level}
 		n.ID = fmt.Sprintf("node%06d", i)
 		n.Description.Hostname = fmt.Sprintf("host-%d", i)
 		n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}

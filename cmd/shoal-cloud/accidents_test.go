@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"shoal.dev/shoal/cmd/internal/cloud"
+	"shoal.dev/shoal/dist"
 	"shoal.dev/shoal/lab/cloudtest"
 )
 
@@ -235,9 +236,9 @@ func TestAServerStaysUntilTheAddressReachesItsSuccessor(t *testing.T) {
 	})
 }
 
-func TestAHungServerOfTheReleasedTemplateCanBeStoppedSafely(t *testing.T) {
+func TestAHungServerOfAnUnguardedStackCanBeStoppedSafely(t *testing.T) {
 	inWorld(t, cloud.AWS, func(w *world) {
-		w.createByHand(releasedTemplate, size(1, 0))
+		w.createByHand(dist.AWSTemplate, size(1, 0))
 		address, hung := w.list().Address, w.own()[0]
 		hung.isDead = true
 

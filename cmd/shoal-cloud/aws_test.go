@@ -20,7 +20,7 @@ const handSource = "https://example.test/shoal.tar.zst"
 
 func (w *world) aws() *cloudtest.AWS { return w.account.(*cloudtest.AWS) }
 
-// createByHand deploys a template as the stack "prod". Its leader is that of 0.6.0, which suspends nothing.
+// createByHand deploys a template as the stack "prod". Its leader suspends nothing.
 func (w *world) createByHand(template string, size cloud.Size) {
 	parameters := map[string]string{
 		"Source": handSource, "Checksum": strings.Repeat("0", 64), "KeyName": "prod", "SSHFrom": "192.0.2.0/24",

@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	_ "embed"
 	"errors"
 	"io"
 	"net/http"
@@ -17,18 +16,15 @@ import (
 
 	"shoal.dev/shoal/cmd/internal/cloud"
 	"shoal.dev/shoal/cmd/shoal-cloud/internal/aws"
+	"shoal.dev/shoal/dist"
 	"shoal.dev/shoal/lab/cloudtest"
 )
 
-//go:embed testdata/aws-0.6.0.yaml
-var releasedTemplate string
-
 // awsStories also make the rarer calls for [TestGuideListsThePermissions].
 var awsStories = map[string]func(*world){
-	"an old stack loses a stopped server": loseStoppedServer,
-	"an old stack rebalances":             loseToRebalancing,
-	"an old stack is safeguarded":         safeguardOldStack,
-	"an edited template stays":            keepEditedTemplate,
+	"an unguarded stack loses a server":   loseStoppedServer,
+	"an unguarded stack rebalances":       loseToRebalancing,
+	"a stack by hand is safeguarded":      safeguardStackByHand,
 	"the zones stay even":                 keepZonesEven,
 	"a stopped server is abandoned":       abandonStoppedServer,
 	"later machines get the current keys": changeKeysOfLaterMachines,
@@ -86,7 +82,7 @@ func (w *world) wantRestoreInPlace() {
 }
 
 func loseStoppedServer(w *world) {
-	w.createByHand(releasedTemplate, size(1, 0))
+	w.createByHand(dist.AWSTemplate, size(1, 0))
 	lost := w.own()[0]
 	w.aws().Protect(lost.number)
 	w.mayLoseAll = true
@@ -100,7 +96,7 @@ func loseStoppedServer(w *world) {
 }
 
 func loseToRebalancing(w *world) {
-	w.createByHand(releasedTemplate, size(1, 4))
+	w.createByHand(dist.AWSTemplate, size(1, 4))
 	w.mayLoseAll = true
 	first, servers := w.own()[1], w.inspectAWS().Servers
 	w.callAWS(func(ctx context.Context, p cloud.Provider) error { return p.DeleteServer(ctx, "prod", servers[2]) })
@@ -110,13 +106,13 @@ func loseToRebalancing(w *world) {
 	}
 }
 
-func safeguardOldStack(w *world) {
+func safeguardStackByHand(w *world) {
 	empty := w.account.List()
-	w.createByHand(releasedTemplate, size(1, 2))
+	w.createByHand(dist.AWSTemplate, size(1, 2))
 	hosts := w.own()
 	w.aws().Protect(hosts[1].number)
 	if w.inspectAWS().Hazard == "" {
-		w.t.Error("the stack of 0.6.0 has no hazard")
+		w.t.Error("the unguarded stack has no hazard")
 	}
 
 	w.must(scale(nil, ""))
@@ -142,15 +138,6 @@ func safeguardOldStack(w *world) {
 	w.wantRestoreInPlace()
 	w.must(remove().allowingData())
 	w.wantAccount(empty)
-}
-
-func keepEditedTemplate(w *world) {
-	w.createByHand(releasedTemplate+"# edited\n", size(1, 0))
-	w.must(scale(nil, ""))
-	w.stopInstance(w.own()[0]) // which must not delete it
-	if hazard := w.inspectAWS().Hazard; !strings.Contains(hazard, "dist/aws.yaml") {
-		w.t.Errorf("the hazard is %q, want advice on the template", hazard)
-	}
 }
 
 func keepZonesEven(w *world) {
@@ -183,7 +170,7 @@ func abandonStoppedServer(w *world) {
 }
 
 func changeKeysOfLaterMachines(w *world) {
-	w.createByHand(releasedTemplate, size(1, 1))
+	w.createByHand(dist.AWSTemplate, size(1, 1))
 	keys := []string{makeKey("a new laptop")}
 	w.callAWS(func(ctx context.Context, p cloud.Provider) error { return p.SetKeys(ctx, "prod", keys) })
 

@@ -284,7 +284,6 @@ func TestHetznerSpreadsServers(t *testing.T) {
 		h.must(create(1, 0))
 		h.callAPI("DELETE", fmt.Sprint("/placement_groups/", h.findGroupID(h.readInventory().Servers[0])), "")
 
-		// The swarm now is as 0.6.0 has created it.
 		h.must(scale(size(1, 15), ""))
 		if want := "Without a placement group, prod-1 may"; !strings.Contains(h.output.String(), want) {
 			h.t.Errorf("the output lacks %q", want)

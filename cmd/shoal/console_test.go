@@ -166,7 +166,7 @@ func TestConsoleKeepsToTheGuards(t *testing.T) {
 
 func TestConsoleAsksAnAdminAboutAnOperatorsInputs(t *testing.T) {
 	operator := newOperatorConsole(t)
-	if err := operator.ctl.FinishUpgrade(t.Context()); err != nil {
+	if _, err := operator.ctl.FinishUpgrade(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 

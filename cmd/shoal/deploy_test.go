@@ -31,8 +31,8 @@ type deploySwarm struct {
 	failures atomic.Int32
 	// requests counts all of them.
 	requests atomic.Int32
-	// isOld hides the routes of stacks, which 0.3.0 lacks.
-	isOld atomic.Bool
+	// level, if set, replaces the answer of the route that says whether an upgrade is finished. "" is a missing route.
+	level atomic.Pointer[string]
 	// meeting, if set, makes the next requests for a stack's state and for its variables wait for each other.
 	meeting atomic.Pointer[chan struct{}]
 }
@@ -43,8 +43,13 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	if s.isOld.Load() && strings.HasPrefix(r.URL.Path, shoalapi.Prefix+"/stacks/") {
-		httpapi.RespondError(w, r, errdefs.ErrNotFound.WithMessage("page not found"))
+	if level := s.level.Load(); level != nil && strings.HasSuffix(r.URL.Path, shoalapi.PathLevel) {
+		if *level == "" {
+			httpapi.RespondError(w, r, errdefs.ErrNotFound.WithMessage("page not found"))
+		} else {
+			w.Header().Set("Content-Type", "application/json")
+			fmt.Fprint(w, *level)
+		}
 		return
 	}
 
@@ -81,8 +86,7 @@ func (s *deploySwarm) meet(r *http.Request) bool {
 //	unwritten ARG...      runs shoal, and fails if the swarm's records are written meanwhile
 //	login SERVICE USER    checks whose login is stored for a service
 //	elect                 makes the next requests of a wait fail
-//	old                   makes the daemon one without the routes of stacks; with !, upgrades it
-//	upgrade-nodes         gives the nodes this version's feature level
+//	level JSON            makes the daemon answer so about its upgrade; with '', it lacks that route
 //	together              fails the next deploy unless it asks for the state and the variables in one round trip
 //	requests N            prints how many requests two deploys of N services take, with a secret for each
 func TestDeploy(t *testing.T) {
@@ -100,10 +104,7 @@ func TestDeploy(t *testing.T) {
 	cmds := map[string]func(*testscript.TestScript, bool, []string){
 		"until": cmdUntil,
 		"elect": func(ts *testscript.TestScript, _ bool, _ []string) { swarmOf(ts).failures.Store(3) },
-		"old":   func(ts *testscript.TestScript, upgrades bool, _ []string) { swarmOf(ts).isOld.Store(!upgrades) },
-		"upgrade-nodes": func(ts *testscript.TestScript, _ bool, _ []string) {
-			ts.Check(upgradeNodes(t.Context(), swarmOf(ts).control))
-		},
+		"level": func(ts *testscript.TestScript, _ bool, args []string) { swarmOf(ts).level.Store(&args[0]) },
 		"together": func(ts *testscript.TestScript, _ bool, _ []string) {
 			swarmOf(ts).meeting.Store(new(make(chan struct{})))
 		},

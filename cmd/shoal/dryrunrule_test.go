@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -30,6 +28,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/edge/owncert/certtest"
 	"shoal.dev/shoal/internal/link/pki"
@@ -116,9 +115,8 @@ func TestDryRunsChangeNothing(t *testing.T) {
 	cmds := transcript.Commands()
 	cmds["dry"] = cmdDry
 	cmds["protect"] = cmdProtect
-	cmds["store-variable"] = cmdStoreVariable
 	cmds["has-run"] = cmdHasRun
-	cmds["grow-old"] = func(ts *testscript.TestScript, _ bool, _ []string) { ts.Value("swarm").(*watchedSwarm).growOld() }
+	cmds["unfinish-upgrade"] = cmdUnfinishUpgrade
 	cert, key := certtest.New(t, 30, "www.example.org")
 	testscript.Run(t, testscript.Params{Dir: "testdata/rule", Cmds: cmds, Setup: func(e *testscript.Env) error {
 		s, err := newWatchedSwarm()
@@ -137,7 +135,7 @@ func TestDryRunsChangeNothing(t *testing.T) {
 			return err
 		}
 
-		sock, err := serveSocket(e, s)
+		sock, err := serveSocket(e, s.api)
 		if err != nil {
 			return err
 		}
@@ -189,7 +187,6 @@ type watchedSwarm struct {
 
 	mu     sync.Mutex
 	writes []string
-	isOld  bool
 }
 
 func (s *watchedSwarm) takeWrites() (writes []string) {
@@ -197,39 +194,6 @@ func (s *watchedSwarm) takeWrites() (writes []string) {
 	defer s.mu.Unlock()
 	writes, s.writes = s.writes, nil
 	return writes
-}
-
-// growOld makes the daemon answer as versions 0.1.0 and 0.2.0 do.
-func (s *watchedSwarm) growOld() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.isOld = true
-}
-
-var previewableOfOld = regexp.MustCompile(`^/(swarm/update|nodes|services|secrets|configs|networks/create)`)
-
-func (s *watchedSwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.mu.Lock()
-	isOld := s.isOld
-	s.mu.Unlock()
-
-	path := httpapi.WithoutVersion(r.URL.Path)
-	isPreview := r.Header.Get(shoalapi.HeaderDryRun) != "" && r.Method != http.MethodGet && r.Method != http.MethodHead
-	switch {
-	case !isOld:
-	case path == shoalapi.PathNodeDryRuns:
-		httpapi.RespondError(w, r, errdefs.ErrNotFound.WithMessage("page not found"))
-		return
-	case isPreview && !previewableOfOld.MatchString(path):
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusNotImplemented)
-		fmt.Fprintf(w, `{"message":"%s %s cannot be previewed: a dry run covers only the swarm's services, nodes, `+
-			`networks, secrets, configs and settings"}`, r.Method, path)
-		return
-	default:
-		r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "readable=true", "", 1)
-	}
-	s.api.ServeHTTP(w, r)
 }
 
 // edgeWithoutNodes implements [httpapi.Edge] from the records alone.
@@ -254,6 +218,7 @@ func newWatchedSwarm() (*watchedSwarm, error) {
 		Leader:      func() string { return "node1id" },
 		CheckDemote: func(string) error { return nil },
 		DNS:         quietOutside{},
+		Migrations:  controltest.Migrations{Records: s.store},
 	})
 
 	s.stacks = stacks.New(ctl)
@@ -267,25 +232,27 @@ func newWatchedSwarm() (*watchedSwarm, error) {
 	})
 	eng := apitest.NewEngine()
 	api := httpapi.New(httpapi.Config{
-		Containers: eng,
-		Images:     eng,
-		Volumes:    eng,
-		Host:       apitest.Host{},
-		Swarm:      apitest.NewSwarm(apitest.Manager),
-		Control:    ctl,
-		Networks:   &swarmNetworks{control: ctl},
-		Alerts:     alertSettings{ctl},
-		Homes:      ctl,
-		Upgrades:   ctl,
-		DNS:        ctl,
-		Edge:       edgeWithoutNodes{ctl},
-		Follows:    s.stacks,
-		Logins:     ctl,
-		Policies:   ctl,
-		Team:       uncheckedTeam{ctl},
-		Backups:    oneBackup{control: ctl},
-		Scheduler:  noExplanation{},
-		DryRuns:    runs,
+		Containers:  eng,
+		Images:      eng,
+		Volumes:     eng,
+		Host:        apitest.Host{},
+		Swarm:       apitest.NewSwarm(apitest.Manager),
+		Control:     ctl,
+		Networks:    &swarmNetworks{control: ctl},
+		Alerts:      alertSettings{ctl},
+		Homes:       ctl,
+		Upgrades:    ctl,
+		DNS:         ctl,
+		Edge:        edgeWithoutNodes{ctl},
+		Stacks:      s.stacks,
+		SwarmImages: ctl,
+		Follows:     s.stacks,
+		Logins:      ctl,
+		Policies:    ctl,
+		Team:        uncheckedTeam{ctl},
+		Backups:     oneBackup{control: ctl},
+		Scheduler:   noExplanation{},
+		DryRuns:     runs,
 	})
 
 	s.api = runs.Wrap(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -307,14 +274,14 @@ type uncheckedTeam struct{ *control.Control }
 
 func (t uncheckedTeam) CheckTeam(ctx context.Context) (*cluster.Team, error) { return t.Team(ctx) }
 
-// seedRecords writes a swarm of level 3 with what the scripts cannot make by commands.
+// seedRecords writes a swarm with what the scripts cannot make by commands.
 func seedRecords(tx *store.Tx) error {
 	ca, err := pki.NewAuthority(time.Now())
 	if err != nil {
 		return err
 	}
 
-	sw := &cluster.Swarm{Level: cluster.Level3}
+	sw := &cluster.Swarm{Level: cluster.Level}
 	sw.ID, sw.Spec.Name = "swarmid", "default"
 	sw.JoinTokens = swarm.JoinTokens{Worker: "SWMTKN-w", Manager: "SWMTKN-m"}
 	mesh := &cluster.Network{}
@@ -413,21 +380,25 @@ func (noExplanation) Explain(context.Context, string) (*cluster.Explanation, err
 	return &cluster.Explanation{}, nil
 }
 
-// cmdProtect protects a stack in the store, and gives it a loopback port, because this swarm serves the routes of
-// stacks only in dry runs.
-func cmdProtect(ts *testscript.TestScript, _ bool, args []string) {
+// cmdUnfinishUpgrade makes the swarm one that was upgraded from the previous release.
+func cmdUnfinishUpgrade(ts *testscript.TestScript, _ bool, _ []string) {
 	_, err := ts.Value("swarm").(*watchedSwarm).store.Update(context.Background(), func(tx *store.Tx) error {
-		err := tx.RequireLevel(cluster.Level6, "protection")
-		ports := []cluster.LoopbackPort{{Published: 5432}}
-		tx.Write(store.Create(&cluster.Stack{ID: args[0], IsProtected: true, LoopbackPorts: ports}))
-		return err
+		sw := *tx.Swarm()
+		sw.Level = cluster.PreviousLevel
+		tx.Write(store.PutBoth(&sw))
+		return nil
 	})
 	ts.Check(err)
 }
 
-// cmdStoreVariable takes a stack, a name and a value. It exists for the same reason as cmdProtect.
-func cmdStoreVariable(ts *testscript.TestScript, _ bool, args []string) {
-	change := cluster.VariableChange{Set: map[string]string{args[1]: args[2]}}
-	_, err := ts.Value("swarm").(*watchedSwarm).stacks.ChangeVariables(context.Background(), args[0], false, change)
+// cmdProtect protects a stack in the store, and gives it a loopback port.
+func cmdProtect(ts *testscript.TestScript, _ bool, args []string) {
+	_, err := ts.Value("swarm").(*watchedSwarm).store.Update(context.Background(), func(tx *store.Tx) error {
+		stack, _ := store.Get[*cluster.Stack](tx.Snapshot, args[0])
+		stack = cluster.ShallowCopy(stack)
+		stack.IsProtected, stack.LoopbackPorts = true, []cluster.LoopbackPort{{Published: 5432}}
+		tx.Write(store.PutBoth(stack))
+		return nil
+	})
 	ts.Check(err)
 }

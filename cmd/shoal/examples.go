@@ -62,7 +62,7 @@ var exampleArgs = map[string][]string{
 	"compose top":      {"web"},
 	"compose up":       {"", "--pull always web"},
 	"compose version":  {"--short"},
-	"compose validate": {"", "--reading compose prod.yaml"},
+	"compose validate": {"", "--mode compose prod.yaml"},
 
 	"config rotate":   {"shop_nginx nginx.conf"},
 	"config versions": {"shop_nginx"},

@@ -98,7 +98,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 	s := store.New()
 	store.NewLocal(s)
 	if _, err := s.Update(context.Background(), func(tx *store.Tx) error {
-		sw := &cluster.Swarm{FounderLevel: cluster.Level5}
+		sw := &cluster.Swarm{Level: cluster.Level}
 		sw.ID = "swarmid"
 		tx.Write(store.Create(sw))
 		mesh := &cluster.Network{}
@@ -113,7 +113,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 			n.Status.State = swarm.NodeStateReady
 			n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}
 			n.Description.Resources = swarm.Resources{NanoCPUs: 4e9, MemoryBytes: 8 << 30}
-			n.Level = cluster.Level4
+			n.Level = cluster.Level
 			tx.Write(store.Create(n))
 		}
 
@@ -135,18 +135,6 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 
 	stopRollouts := runRollouts(ctl, s)
 	return ctl, func() { stopRollouts(); stopPlanners() }, nil
-}
-
-// upgradeNodes gives the nodes this version's feature level.
-func upgradeNodes(ctx context.Context, ctl *control.Control) error {
-	return ctl.Write(ctx, func(tx *store.Tx) error {
-		for n := range store.List[*cluster.Node](tx.Snapshot) {
-			n = cluster.ShallowCopy(n)
-			n.Level = cluster.Level
-			tx.Write(store.PutState(n))
-		}
-		return nil
-	})
 }
 
 func runRollouts(ctl *control.Control, s *store.Store) (stop func()) {
@@ -203,7 +191,7 @@ func (o toyObserved) Usage(string) (cluster.Usage, bool) { return cluster.Usage{
 func (o toyObserved) Applied(string) uint64              { return o.s.Index() }
 
 // runToyNodes stands in for the agents: it moves each task to its desired state immediately. Jobs and tasks with the
-// command "true" then complete, and tasks with the command "false" fail.
+// command "true" then complete, and tasks with the command "false" fail. Every health check passes.
 func runToyNodes(ctx context.Context, s *store.Store) {
 	w, _ := s.Watch()
 	defer w.Close()
@@ -211,7 +199,7 @@ func runToyNodes(ctx context.Context, s *store.Store) {
 		w.Take()
 		next := map[string]swarm.TaskState{}
 		for t := range store.List[*cluster.Task](s.Snapshot()) {
-			if to := nextToyState(t); to != t.Status.State {
+			if to := nextToyState(t); to != t.Status.State || t.Rechecked < t.Recheck {
 				next[t.ID] = to
 			}
 		}
@@ -235,7 +223,10 @@ func runToyNodes(ctx context.Context, s *store.Store) {
 						st.Err = "task: non-zero exit (1)"
 					}
 
-					c.SetStatus(st, s.Now())
+					if st.State != t.Status.State {
+						c.SetStatus(st, s.Now())
+					}
+					c.Rechecked = c.Recheck
 					tx.Write(store.PutState(c))
 				}
 

@@ -51,6 +51,7 @@ func TestNodes(t *testing.T) {
 			Setup: func(e *testscript.Env) error {
 				as := newAgentSwarm(t)
 				e.Defer(as.stop)
+				e.Defer(runRollouts(as.control, as.store))
 				return setupScript(e, client, apitest.NewSwarm(apitest.Outside), as.control)
 			},
 		})
@@ -107,7 +108,7 @@ func newAgentSwarm(t *testing.T) *agentSwarm {
 	store.NewLocal(as.store)
 	names := []string{"node1", "node2"}
 	if _, err := as.store.Update(t.Context(), func(tx *store.Tx) error {
-		sw := &cluster.Swarm{Epoch: 1, FounderLevel: cluster.Level5}
+		sw := &cluster.Swarm{Epoch: 1, Level: cluster.Level}
 		sw.ID = "swarmid"
 		tx.Write(store.Create(sw))
 		for i, name := range names {

@@ -10,7 +10,6 @@ import (
 	"shoal.dev/shoal/internal/api/gate"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -21,9 +20,6 @@ func TestRoles(t *testing.T) {
 	people := map[string]cluster.Grant{"root": "admin", "anna": "operator:shop", "vera": "viewer:shop"}
 	cmds := map[string]func(*testscript.TestScript, bool, []string){
 		"until": cmdUntil,
-		"upgrade-nodes": func(ts *testscript.TestScript, _ bool, _ []string) {
-			ts.Check(upgradeNodes(t.Context(), ts.Value("control").(*control.Control)))
-		},
 		"as": func(ts *testscript.TestScript, _ bool, args []string) {
 			ts.Setenv("DOCKER_HOST", ts.Getenv(strings.ToUpper(args[0])))
 		},

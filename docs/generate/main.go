@@ -1,6 +1,5 @@
 // Command generate writes the parts of docs/reference that come from the code: the tables of labels.md and api.md,
-// the lists of behaviors in compose.md, compose.schema.json and openapi.json. It keeps the text around the tables and
-// lists. Run it with `go generate ./docs`.
+// compose.schema.json and openapi.json. It keeps the text around the tables. Run it with `go generate ./docs`.
 package main
 
 import (
@@ -21,7 +20,6 @@ var outputs = []struct {
 }{
 	{labelsPage, generateLabelsPage},
 	{"reference/compose.schema.json", generateComposeSchema},
-	{composePage, generateComposePage},
 	{apiPage, generateAPIPage},
 	{"reference/openapi.json", generateOpenAPI},
 }
@@ -70,16 +68,6 @@ func (t table) format() string {
 
 // replaceTables returns the text of a page in which each table replaces the first table below its heading.
 func replaceTables(page string, byHeading map[string]table) ([]byte, error) {
-	blocks := map[string]string{}
-	for heading, rows := range byHeading {
-		blocks[heading] = rows.format()
-	}
-	return replaceBlocks(page, "|", blocks)
-}
-
-// replaceBlocks returns the text of a page in which each block replaces the first lines below its heading that begin
-// with marker.
-func replaceBlocks(page, marker string, byHeading map[string]string) ([]byte, error) {
 	text, err := os.ReadFile(page)
 	if err != nil {
 		return nil, err
@@ -87,28 +75,28 @@ func replaceBlocks(page, marker string, byHeading map[string]string) ([]byte, er
 
 	var out bytes.Buffer
 	pending := maps.Clone(byHeading)
-	heading, inOldBlock := "", false
+	heading, inOldTable := "", false
 	for line := range strings.Lines(string(text)) {
 		if strings.HasPrefix(line, "#") {
 			heading = strings.Trim(line, "# \n")
 		}
 
-		if !strings.HasPrefix(line, marker) {
-			inOldBlock = false
-		} else if block, ok := pending[heading]; ok {
-			out.WriteString(block)
+		if !strings.HasPrefix(line, "|") {
+			inOldTable = false
+		} else if rows, ok := pending[heading]; ok {
+			out.WriteString(rows.format())
 			delete(pending, heading)
-			inOldBlock = true
+			inOldTable = true
 		}
 
-		if !inOldBlock {
+		if !inOldTable {
 			out.WriteString(line)
 		}
 	}
 
 	if len(pending) > 0 {
-		return nil, fmt.Errorf("add the headings %q, each followed by a line with only %q",
-			slices.Sorted(maps.Keys(pending)), marker)
+		return nil, fmt.Errorf("add the headings %q, each followed by a line with only \"|\"",
+			slices.Sorted(maps.Keys(pending)))
 	}
 	return out.Bytes(), nil
 }

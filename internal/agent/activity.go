@@ -124,7 +124,7 @@ func (m *monitor) sampleActivity(ctx context.Context) bool {
 // watchForIdleness reports whether a task that is not ready has stopped working toward that.
 func (m *monitor) watchForIdleness(ctx context.Context, t *cluster.Task, age time.Duration) {
 	hasOwnTimeout := t.Readiness != nil && t.Readiness.Timeout > 0
-	if hasOwnTimeout || !cluster.BehaviorOf(t.Labels).HasReadyTimeout {
+	if hasOwnTimeout || !cluster.IsComposeMode(t.Labels) {
 		m.runner.updateStartup(clearIdleness)
 		return
 	}

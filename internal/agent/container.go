@@ -115,7 +115,7 @@ func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map
 		out[cluster.LabelSide] = t.Side.String()
 	}
 
-	if cluster.BehaviorOf(t.Labels).HasComposeLabels { // Traefik names its routes by them, so an older stack would notice
+	if cluster.IsComposeMode(t.Labels) { // Traefik names its routes by them
 		addComposeLabels(t, out)
 	}
 

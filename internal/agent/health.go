@@ -162,7 +162,7 @@ func (m *monitor) startProbe(ctx context.Context) {
 func (m *monitor) probeEarly(ctx context.Context, t *cluster.Task, age time.Duration) {
 	h := &m.health
 	isAwaited := !h.isPassing() && age < cluster.ReadyTimeout(t.Labels)
-	isWanted := cluster.BehaviorOf(t.Labels).ProbesEarly || maySleep(t) // the request that wakes it waits
+	isWanted := cluster.IsComposeMode(t.Labels) || maySleep(t) // the request that wakes it waits
 	if !isAwaited || h.probe != nil || !isWanted {
 		return
 	}

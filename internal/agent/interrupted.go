@@ -86,7 +86,7 @@ func (r *runner) wasEndedByMachine(ctx context.Context, code int) bool {
 
 // trustsCleanExit reports whether exit code 0 completes the task even during a shutdown, because it must not run twice.
 func trustsCleanExit(t *cluster.Task) bool {
-	isSwarmJob := t.JobIteration != nil && !cluster.BehaviorOf(t.Labels).RerunsInterruptedJobs
+	isSwarmJob := t.JobIteration != nil && !cluster.IsComposeMode(t.Labels)
 	return isSwarmJob || (!returnsAfterReboot(t) && !isServer(t))
 }
 

@@ -242,8 +242,8 @@ func (m *monitor) checkDeadline(t *cluster.Task) (timeout time.Duration, isOverd
 	switch {
 	case m.health.status == container.Starting: // the default never cuts a longer start_period short
 		return timeout, false
-	case m.health.status == container.Unhealthy && !cluster.BehaviorOf(t.Labels).HasReadyTimeout:
-		return timeout, time.Since(m.health.changedAt) >= timeout // older stacks count from the last retry
+	case m.health.status == container.Unhealthy && !cluster.IsComposeMode(t.Labels):
+		return timeout, time.Since(m.health.changedAt) >= timeout // the mode swarm counts from the last retry
 	}
 
 	return timeout, time.Since(m.startedAt) >= timeout

@@ -26,11 +26,9 @@ func newRoutedFixture(t *testing.T, sockets string) (*fixture, *cluster.Task) {
 	svc.Spec.TaskTemplate = newTask("a", 3).Spec
 	svc.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 22}}}
 	svc.Spec.Labels = map[string]string{
-		"shoal.http":             "a.test=3000",
-		cluster.LabelStack:       "shop",
-		cluster.LabelReading:     "compose",
-		cluster.LabelCorrections: cluster.Corrections,
-		cluster.LabelBehavior:    cluster.BehaviorVersion,
+		"shoal.http":         "a.test=3000",
+		cluster.LabelStack:   "shop",
+		cluster.LabelReading: "compose",
 	}
 
 	f := newFixture(t)
@@ -143,7 +141,7 @@ func TestASparedTaskGoesOnWaiting(t *testing.T) {
 func TestSocketsOfARunningTask(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, task := newRoutedFixture(t, "0.0.0.0:80")
-		f.setServiceLabel(cluster.LabelBehavior, "") // an older stack does not wait
+		f.setServiceLabel(cluster.LabelReading, "") // the mode swarm does not wait
 		f.startAgent()
 		f.createTasks(task)
 		since := f.waitForState("a", swarm.TaskStateRunning).Timestamp
@@ -331,25 +329,4 @@ func TestReadinessDuringARollout(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestSocketsAreReportedOnceAllManagersKeepThem(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f, task := newRoutedFixture(t, "0.0.0.0:3000")
-		manager := &cluster.Node{Level: cluster.Level5}
-		manager.ID, manager.Spec.Role = "old", swarm.NodeRoleManager
-		f.update(func(tx *store.Tx) { tx.Write(store.Create(manager)) })
-		f.startAgent()
-		f.createTasks(task)
-		f.wantAfter(time.Minute, swarm.TaskStateRunning, "none")
-		if got := f.task("a").Sockets; got != nil {
-			t.Errorf("got %+v beside an old manager, want no sockets", got)
-		}
-
-		f.update(func(tx *store.Tx) {
-			stored, _ := store.Get[*cluster.Node](tx.Snapshot, "old")
-			tx.Write(store.Delete(stored))
-		})
-		f.waitUntil("the sockets are reported", func() bool { return f.task("a").Serves(3000) })
-	})
 }

@@ -27,7 +27,7 @@ func (r *runner) waitForMountedImages(taskCtx context.Context, t *cluster.Task) 
 // listFolders returns Owned and Fills of a task's engine.Spec. On the user's machine, a relative source is theirs.
 func listFolders(t *cluster.Task) (owned []string, fills map[string]string) {
 	for _, m := range t.Spec.ContainerSpec.Mounts {
-		mayHavePrivateFiles := m.Type == mount.TypeImage && cluster.BehaviorOf(t.Labels).KeepsFileModes
+		mayHavePrivateFiles := m.Type == mount.TypeImage && cluster.IsComposeMode(t.Labels)
 		if (!m.ReadOnly || mayHavePrivateFiles) && cluster.IsFromFolder(t.Labels[cluster.LabelStack], m) {
 			owned = append(owned, path.Clean(m.Target))
 		}

@@ -197,7 +197,7 @@ func (r *runner) testPorts(ctx context.Context, t *cluster.Task, info *container
 		return addr.IsValid() && r.agent.cfg.Host.Accepts(ctx, netip.AddrPortFrom(addr, port))
 	}
 
-	// A program in the older modes gets no connection that Docker would not have made.
+	// A program in the mode swarm gets no connection that Docker would not have made.
 	testsIPv4 := addr.Is4() && t.Readiness.AwaitsPorts && hasPublicPorts(t)
 
 	history := &r.socketHistory

@@ -44,7 +44,7 @@ func (r *runner) waitForPredecessors(taskCtx context.Context) error {
 func (r *runner) waitForImageVolumes(taskCtx context.Context) error {
 	t := r.currentTask()
 	mayShare := cluster.AllowsOverlap(&swarm.ServiceSpec{Annotations: t.Annotations})
-	if !t.KeepsData || !cluster.BehaviorOf(t.Labels).ChoosesUpdateOrder || mayShare {
+	if !t.KeepsData || !cluster.IsComposeMode(t.Labels) || mayShare {
 		return nil
 	}
 

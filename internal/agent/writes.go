@@ -55,7 +55,7 @@ func (r *runner) announceStart(ctx context.Context) {
 func (r *runner) markVolumes(ctx context.Context) {
 	t := r.currentTask()
 	mounts := listDataMounts(t)
-	if len(mounts) == 0 || !cluster.BehaviorOf(t.Labels).KeepsNewProgramOnItsData {
+	if len(mounts) == 0 || !cluster.IsComposeMode(t.Labels) {
 		return
 	}
 

@@ -76,10 +76,9 @@ type Alert struct {
 	StateVersion uint64 `json:",omitempty"`
 	// Notified holds the highest level of which each receiver was notified, by the receiver's ID.
 	Notified map[string]AlertLevel `json:",omitempty"`
-	// RepeatedAt is when a critical alert was last sent again. It is a hint of [Level6].
+	// RepeatedAt is when a critical alert was last sent again.
 	RepeatedAt time.Time `json:"RepeatedAt,omitzero"`
-	// Causes lists the faults that the alert has had, such as a lack of space and then of inodes. It is a hint of
-	// [Level6].
+	// Causes lists the faults that the alert has had, such as a lack of space and then of inodes.
 	Causes []string `json:",omitempty"`
 }
 
@@ -174,7 +173,7 @@ type Silence struct {
 	StateVersion uint64 `json:",omitempty"`
 	Spec         SilenceSpec
 	Until        time.Time
-	// HeedsCase makes Spec.Stack match as the role of its author does. It is a hint of level 5.
+	// HeedsCase makes Spec.Stack match as the role of its author does.
 	HeedsCase bool `json:",omitempty"`
 }
 

@@ -23,7 +23,7 @@ type Authority struct {
 	// Next is the incoming root during a rotation, and nil otherwise. It already signs certificates, and replaces
 	// this root once every node has one of them.
 	Next *NextRoot `json:",omitempty"`
-	// KeyRotation is set from the replacement of all keys until a client has reported the result. It needs [Level6].
+	// KeyRotation is set from the replacement of all keys until a client has reported the result.
 	KeyRotation *KeyRotation `json:",omitempty"`
 	// OneTimeTokens are the join tokens that work once. Like all join tokens, they name Cert.
 	OneTimeTokens []OneTimeToken `json:",omitempty"`

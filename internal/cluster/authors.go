@@ -22,10 +22,6 @@ type UnacceptedVariable struct {
 	IsRemoved bool   `json:",omitempty"`
 	// ReplacesAccepted means that it had an admin's value before. Only then is its removal remembered.
 	ReplacesAccepted bool `json:",omitempty"`
-	// WasLive means that the live revision used it at the upgrade to [Level8], and WasInAdminsFiles that this revision
-	// was a whole deploy of an admin's files. Both are hints, which spare an admin new questions; see ADR 149.
-	WasLive          bool `json:",omitempty"`
-	WasInAdminsFiles bool `json:",omitempty"`
 }
 
 // BuildInputs describes the unaccepted inputs that a stack had while an admin built one of its images.

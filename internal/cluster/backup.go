@@ -45,14 +45,14 @@ type BackupPlaceSpec struct {
 	// HostKey is the known_hosts line of an SFTP server, as first seen.
 	HostKey string `json:",omitempty"`
 	// AppendOnly means that the server refuses to delete, so the swarm does not prune. In a request, it makes any
-	// other server an error. It needs [Level6].
+	// other server an error.
 	AppendOnly bool `json:",omitempty"`
 	// Retired means that a key rotation has replaced the repository, which the swarm now only reads. A request cannot
-	// change it. It needs [Level6].
+	// change it.
 	Retired bool `json:",omitempty"`
 }
 
-// UsesREST reports whether the repository is on a server with restic's REST protocol, which needs [Level6].
+// UsesREST reports whether the repository is on a server with restic's REST protocol.
 func (s BackupPlaceSpec) UsesREST() bool { return strings.HasPrefix(s.Address, "rest:") }
 
 // BackupPlace is the record of a repository. Its key is its name.
@@ -63,17 +63,15 @@ type BackupPlace struct {
 	Spec BackupPlaceSpec
 	// Password opens all backups. It is not a secret of the swarm, where one rotation would lose it.
 	Password string
-	// CreationError says why a key rotation could not create the repository, which the next update then creates. It is
-	// a hint of [Level7].
+	// CreationError says why a key rotation could not create the repository, which the next update then creates.
 	CreationError string `json:",omitempty"`
 
-	// Cover, Generation and Saves need [Level5]. Saves is the state part.
+	// Of the following fields, Saves is the state part.
 	Cover BackupCover `json:"Cover,omitzero"`
 	// Generation is the Unix time at which this swarm took the place from an earlier one with its ID, or 0.
 	Generation int64      `json:",omitempty"`
 	Saves      SwarmSaves `json:"Saves,omitzero"`
-	// Protections lists those that the repository's server has confirmed at some time. It belongs to the state part,
-	// and is a hint of [Level7].
+	// Protections lists those that the repository's server has confirmed at some time. It belongs to the state part.
 	Protections []BackupProtection `json:",omitempty"`
 }
 
@@ -217,7 +215,7 @@ type BackupQuery struct {
 type BackupRef struct {
 	Place, ID string
 	// Mark is the backup's mark or, without one, its time. If a request leaves it out, the manager reads it from the
-	// repository. It is a hint of [Level6].
+	// repository.
 	Mark DataMark `json:"Mark,omitzero"`
 }
 
@@ -277,16 +275,14 @@ type BackupState struct {
 	Answered uint64 `json:",omitempty"`
 	// ID is that of the latest backup.
 	ID string `json:",omitempty"`
-	// Paused means that no backups are made, because no task could run the command that precedes them. It is a hint of
-	// [Level4].
+	// Paused means that no backups are made, because no task could run the command that precedes them.
 	Paused bool `json:",omitempty"`
-	// Needs is set if the latest test has only read the backup: it is the room that the node lacked to restore it. It
-	// is a hint of [Level4].
+	// Needs is set if the latest test has only read the backup: it is the room that the node lacked to restore it.
 	Needs int64 `json:",omitempty"`
-	// Froze is how long the containers were paused for the latest backup. It is a hint of [Level6].
+	// Froze is how long the containers were paused for the latest backup.
 	Froze time.Duration `json:",omitempty"`
 	// MaxSize is the largest volume, in bytes, that the node had room to hold and copy at the latest backup. It is 0 if
-	// that backup needed no copy. It is a hint of [Level6].
+	// that backup needed no copy.
 	MaxSize int64 `json:",omitempty"`
 
 	Saved  BackupOutcome `json:"Saved,omitzero"`

@@ -47,7 +47,7 @@ type CanarySettings struct {
 }
 
 // Canary is the state of an update with canaries, from when it is stored until its rollout ends. Meanwhile the
-// service's PreviousSpec does not change. It passes through three phases, and needs [Level4]:
+// service's PreviousSpec does not change. It passes through three phases:
 //
 //  1. It is zero while the service is held or has no replicas.
 //  2. During the trial ([Service.OnTrial]), only the canaries have the new template.

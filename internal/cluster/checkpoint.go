@@ -23,7 +23,7 @@ func DeletesCheckpoints(label string) bool {
 }
 
 // Checkpoint is a copy of a volume that its primary node takes before a deploy changes any service. It is lost with
-// that node, so it is no backup. It needs [Level6]. See ADR 106.
+// that node, so it is no backup. See ADR 106.
 type Checkpoint struct {
 	// ID is shared by the checkpoints that one deploy takes of a stack's volumes.
 	ID    string
@@ -37,20 +37,20 @@ type Checkpoint struct {
 	Before       int
 	HasMigration bool     `json:",omitempty"`
 	DataMark     DataMark `json:",omitzero"`
-	// State is the ID of the [StackState] that ran with the data. It needs [Level7], and is empty if that is unknown.
+	// State is the ID of the [StackState] that ran with the data. It is empty if that is unknown.
 	State string `json:",omitempty"`
 	// PrecedesFailure means that the revision Before did not go live, and may have left the data changed. It is set when
-	// the next deploy begins, and is a hint of [Level7].
+	// the next deploy begins.
 	PrecedesFailure bool `json:",omitempty"`
 	// IsDefault means that no label has asked for it. The node takes it only if that is cheap, and deletes it when the
-	// disk runs short. It needs [Level7].
+	// disk runs short.
 	IsDefault bool `json:",omitempty"`
 	// IsForSettings means that the revision Before has changed no more than [NewSettings]. Such checkpoints are the first
-	// to go at the limit of their number. It is a hint of [Level8].
+	// to go at the limit of their number.
 	IsForSettings bool `json:",omitempty"`
 	// BeforeStartOf is the ID of a service if this is a start copy, and no restore point. The node completes such a copy
-	// between the end of the service's old task and the start of its new one. It lasts only as long as its rollout, and
-	// needs [Level7]. See ADR 121.
+	// between the end of the service's old task and the start of its new one. It lasts only as long as its rollout. See
+	// ADR 121.
 	BeforeStartOf string `json:",omitempty"`
 
 	// IsTaken is set once all volumes have their copies. The deploy then goes on, so no node may take the copy again.
@@ -95,7 +95,7 @@ func (c Checkpoint) AsDeleted(cause string) DeletedCheckpoint {
 }
 
 // StackState is what a stack ran when its data was copied or set aside, as far as that differs from its last live
-// revision: after changes by hand, rotations, and what failed revisions have left. It needs [Level7]. See ADR 117.
+// revision: after changes by hand, rotations, and what failed revisions have left. See ADR 117.
 type StackState struct {
 	// ID is a hash of the rest, so restore points with equal states share one.
 	ID string
@@ -107,8 +107,8 @@ type StackState struct {
 	Finished []string `json:",omitempty"`
 }
 
-// ReplacedData describes what a stack's latest restore has set aside, so that the restore can be undone. It needs
-// [Level7]. From [Level8] on it is only read, because [SetAsideData] has taken its place.
+// ReplacedData is how version 0.6.0 has described what a stack's latest restore has set aside. Only package migrate
+// reads it, and turns it into [SetAsideData].
 type ReplacedData struct {
 	// Revision, RevisionID and State are as in a [Checkpoint].
 	Revision   int
@@ -186,20 +186,6 @@ func (v *Volume) CheckpointsToCarry() []Checkpoint {
 	return slices.DeleteFunc(slices.Clone(v.Checkpoints), staysBehind)
 }
 
-// FindCheckpointFeature returns the feature of a service that mounts a volume with [LabelCheckpoint].
-func FindCheckpointFeature(spec *swarm.ServiceSpec) Feature {
-	if spec.TaskTemplate.ContainerSpec == nil {
-		return Feature{}
-	}
-
-	for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
-		if SettingLabels(m)[LabelCheckpoint] != "" {
-			return Feature{"the label " + LabelCheckpoint, Level6}
-		}
-	}
-	return Feature{}
-}
-
 // CheckpointStage is the part of a [Rollout] that takes checkpoints. No service changes before it is done.
 type CheckpointStage struct {
 	// ID is the [Checkpoint.ID].
@@ -208,7 +194,7 @@ type CheckpointStage struct {
 	Volumes  []string
 	Services []string
 	// Defaults has the IDs of those volumes for which no label asks. The rollout goes on without them if one of them
-	// fails. It needs [Level7].
+	// fails.
 	Defaults []string `json:",omitempty"`
 	// IsOptional means that the rollout goes on after any failure.
 	IsOptional bool `json:",omitempty"`
@@ -227,13 +213,11 @@ type DataRestore struct {
 	Phase   SwapPhase
 	Volumes []VolumeSwap
 	// IsDraining is set at the end of [PhaseFetching], while the services that have visitors finish their requests. The
-	// others still run, because those requests need them. It is a hint of [Level8].
+	// others still run, because those requests need them.
 	IsDraining bool `json:",omitempty"`
 	// ServedPorts holds the ports on which the ready tasks of each service have listened, by its ID, since the stop
-	// removes their records. It is a hint of [Level8].
+	// removes their records.
 	ServedPorts map[string][]uint16 `json:",omitempty"`
-	// Replaces is set from [PhaseStopping] on, and becomes [Stack.Replaced] after the swap.
-	Replaces *ReplacedData `json:",omitempty"`
 }
 
 // SwapPhase is how far a [DataRestore] has come.

@@ -24,7 +24,7 @@ import (
 // Kind names a kind of record.
 type Kind string
 
-// The kinds of record. Each has a row in kindTable, which gives its feature level.
+// The kinds of record. Each has a row in kindTable.
 const (
 	KindSwarm     Kind = "swarm"     // exactly one: the swarm's settings
 	KindNode      Kind = "node"      // a member

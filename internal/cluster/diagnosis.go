@@ -34,7 +34,7 @@ func (f Finding) String() string {
 // it leaves a route or a published port without a server.
 func MustKeepRunning(spec *swarm.ServiceSpec) bool {
 	isJob := IsJob(spec)
-	if isJob || !BehaviorOf(spec.Labels).WaitsForPorts || !WaitsForPorts(spec.Labels) {
+	if isJob || !IsComposeMode(spec.Labels) || !WaitsForPorts(spec.Labels) {
 		return false
 	}
 	return labels.WantEdge(spec.Labels) || len(PortsOf(spec)) > 0

@@ -21,7 +21,7 @@ const labelDNS = "shoal.dns"
 
 // The providers of a [DNSZone].
 const (
-	ProviderCloudflare = "cloudflare" // needs Level4
+	ProviderCloudflare = "cloudflare"
 	ProviderRFC2136    = "rfc2136"
 	ProviderRoute53    = "route53"
 	ProviderWebhook    = "webhook"
@@ -61,9 +61,6 @@ type DNSZoneSpec struct {
 	// Standby makes the swarm publish its addresses only while no other cluster serves the name.
 	Standby bool `json:",omitempty"`
 }
-
-// StandbyFeature is the feature of a zone with [DNSZoneSpec.Standby].
-var StandbyFeature = Feature{"a standby cluster", Level7}
 
 // DNSZone is a zone in which the swarm may change records. Its ID is its name, and Published its state part.
 type DNSZone struct {

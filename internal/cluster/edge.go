@@ -36,21 +36,21 @@ type EdgeSpec struct {
 	SkipDNSCheck bool           `json:",omitempty"`
 	DNSServer    netip.AddrPort `json:"DNSServer,omitzero"`
 
-	// TraefikConfig names the config with the middlewares of Traefik's file provider. It and EntryPoints need Level4.
+	// TraefikConfig names the config with the middlewares of Traefik's file provider.
 	TraefikConfig string             `json:",omitempty"`
 	EntryPoints   labels.EntryPoints `json:",omitzero"`
 
-	// EABKeyID and the secret named EABSecret bind the ACME account to a customer of the authority. They need Level4.
+	// EABKeyID and the secret named EABSecret bind the ACME account to a customer of the authority.
 	EABKeyID  string `json:",omitempty"`
 	EABSecret string `json:",omitempty"`
-	// TrustCloudflare lets [reach.CloudflareSubnets] name the client. It needs Level4.
+	// TrustCloudflare lets [reach.CloudflareSubnets] name the client.
 	TrustCloudflare bool `json:",omitempty"`
 
 	// AccessLog is "" on an edge that is older than the log. LogAddresses keeps clients' addresses whole in it.
 	AccessLog    httproute.LogMode `json:",omitempty"`
 	LogAddresses bool              `json:",omitempty"`
 
-	// From lists who may reach the edge. It needs [Level5].
+	// From lists who may reach the edge.
 	From reach.Sources `json:",omitempty"`
 }
 
@@ -66,8 +66,7 @@ type Edge struct {
 	// Token identifies this swarm's edges; see [httproute.ProbePath]. It is public.
 	Token string
 	// AccountKey is the private key of the ACME account, in SEC 1 DER. It is empty until the first order.
-	AccountKey []byte `json:",omitempty"`
-	// RemovedGuards and ClosedRouters are hints of [Level8].
+	AccountKey    []byte         `json:",omitempty"`
 	RemovedGuards []RemovedGuard `json:",omitempty"`
 	ClosedRouters []ClosedRouter `json:",omitempty"`
 }
@@ -161,9 +160,6 @@ func (s *EdgeSpec) Selects(n *Node) bool {
 	}
 	return len(s.Constraints) > 0 || n.Spec.Role == swarm.NodeRoleManager
 }
-
-// RunsOn reports whether the node is selected and its version has an edge.
-func (s *EdgeSpec) RunsOn(n *Node) bool { return n.FeatureLevel() >= Level2 && s.Selects(n) }
 
 // maxEdgeListLen bounds the constraints and the trusted proxies, which are checked for each node and each request.
 const maxEdgeListLen = 1000

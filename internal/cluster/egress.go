@@ -7,7 +7,7 @@ import (
 )
 
 // LabelEgress on a service lists where its tasks may connect. A task keeps the value of its creation, so a change
-// replaces the tasks. It needs [Level5].
+// replaces the tasks.
 const LabelEgress = "shoal.egress"
 
 // EgressOf parses the [LabelEgress] of a service or task. It returns nil for no limit, and with an error an egress that
@@ -47,12 +47,6 @@ func widensEgress(before, after string) bool {
 		return egress
 	}
 	return !parse(before).Covers(parse(after))
-}
-
-// limitsEgress reports whether the labels keep tasks from anywhere.
-func limitsEgress(labels map[string]string) bool {
-	egress, _ := EgressOf(labels)
-	return egress != nil
 }
 
 func validateEgress(s *swarm.ServiceSpec) error {

@@ -8,7 +8,7 @@ import (
 )
 
 // LabelEncrypt on the swarm is "true" if all its networks are encrypted, [EncryptPreparing] on the way there, and
-// otherwise "false" or absent. Any value but "false" needs [Level4].
+// otherwise "false" or absent.
 const LabelEncrypt = "shoal.encrypt"
 
 // EncryptPreparing is the value of [LabelEncrypt] from the request for a switch until the networks are marked.

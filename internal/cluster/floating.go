@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// labelFloatingAddress is a swarm label with the comma-separated addresses that the leader holds. It needs [Level3].
+// labelFloatingAddress is a swarm label with the comma-separated addresses that the leader holds.
 const labelFloatingAddress = "shoal.floating-address"
 
 const maxFloatingAddresses = 8
@@ -35,10 +35,7 @@ func ParseFloatingAddresses(labels map[string]string) (addrs []netip.Addr, err e
 
 // FloatingAddresses returns the addresses that the leader holds. s may be nil.
 func (s *Swarm) FloatingAddresses() []netip.Addr {
-	if s == nil || s.FeatureLevel() < Level3 { // an older leader stores the label unchecked
-		return nil
-	}
-	if s.IsSealed() {
+	if s == nil || s.IsSealed() {
 		return nil
 	}
 

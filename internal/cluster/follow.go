@@ -35,16 +35,15 @@ type Follow struct {
 
 	Spec  FollowSpec
 	Owner FollowOwner
-	// PreviewOf names the stack whose following has made this one, for a branch. It needs [Level5].
+	// PreviewOf names the stack whose following has made this one, for a branch.
 	PreviewOf string `json:",omitempty"`
-	// IsPaused is set from a restore to an earlier time, or a key rotation, until `stack sync` or `stack follow`. It
-	// needs [Level6].
+	// IsPaused is set from a restore to an earlier time, or a key rotation, until `stack sync` or `stack follow`.
 	IsPaused bool `json:",omitempty"`
-	// PausedByRotation means that a key rotation has set IsPaused. It is a hint of [Level7].
+	// PausedByRotation means that a key rotation has set IsPaused.
 	PausedByRotation bool `json:",omitempty"`
 	// Status and Attempts are the state part.
 	Status FollowStatus
-	// Attempts lists the last deploys, oldest first. Unlike Status, it outlasts `stack sync`. It is a hint of [Level6].
+	// Attempts lists the last deploys, oldest first. Unlike Status, it outlasts `stack sync`.
 	Attempts []FollowAttempt `json:",omitempty"`
 }
 
@@ -96,23 +95,6 @@ func (s *FollowSpec) Secrets() []string {
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
-// Feature returns what the managers must know to follow by this spec.
-func (s *FollowSpec) Feature() Feature {
-	if s.Report != "" {
-		return Feature{Name: "reporting commit statuses", Level: Level6}
-	}
-	if s.ConfirmHostKey || s.RequireVariables {
-		return Feature{Name: "a Git deployment that waits for a host key or for variables", Level: Level6}
-	}
-	if s.Previews != "" {
-		return Feature{Name: "a preview", Level: Level5}
-	}
-	if s.Build || len(s.Allow) > 0 {
-		return Feature{Name: "following Git with --build or --allow", Level: Level5}
-	}
-	return Feature{Name: "following Git", Level: Level4}
-}
-
 // FollowOwner is who set a [Follow] up.
 type FollowOwner struct {
 	Name string
@@ -159,7 +141,6 @@ type FollowResult struct {
 	Error   string `json:",omitempty"`
 	Details string `json:",omitempty"`
 	// Warnings has a line for each, and is not for viewers either. Revision is the ID of what the commit has submitted.
-	// Both are hints of [Level5].
 	Warnings string `json:",omitempty"`
 	Revision string `json:",omitempty"`
 }
@@ -183,10 +164,9 @@ type FollowStatus struct {
 	Skipped string `json:",omitempty"`
 
 	// OfferedHostKey is the fingerprint of an SSH server that is not trusted: its key is unconfirmed, or has changed.
-	// It is a hint of [Level6].
 	OfferedHostKey string `json:",omitempty"`
 	// AllowOnce lists, with commas, what `stack sync --allow` permits to the commit AllowCommit. If the user has named
-	// no commit, the leader fills in the first that it tries. Both are hints of [Level6].
+	// no commit, the leader fills in the first that it tries.
 	AllowOnce   string `json:",omitempty"`
 	AllowCommit string `json:",omitempty"`
 	// ReportError says why the last commit status could not be posted.

@@ -10,7 +10,7 @@ import (
 )
 
 // LabelGPUs is the container label that gives each task GPUs of its node: "all", a number, or "device=NAME,...". Tasks
-// share them, as containers do with --gpus. It needs [Level4].
+// share them, as containers do with --gpus.
 const LabelGPUs = "shoal.gpus"
 
 // PluginGPU is the type of the entries by which a node lists its GPUs among the plugins of its description. Their
@@ -86,8 +86,6 @@ func (n *Node) MissingGPUs(names []string) (missing []string) {
 	}
 	return missing
 }
-
-func hasGPUs(c *swarm.ContainerSpec) bool { return c.Labels[LabelGPUs] != "" }
 
 func validateGPUs(s *swarm.ServiceSpec) error {
 	if s.TaskTemplate.ContainerSpec == nil {

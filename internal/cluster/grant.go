@@ -16,11 +16,10 @@ const (
 	RoleAdmin    Role = "admin"
 )
 
-// RolePreviewer is that of an operator in a stack's previews, and none in the stack. It needs [Level5].
+// RolePreviewer is that of an operator in a stack's previews, and none in the stack.
 const RolePreviewer Role = "previewer"
 
-// RoleVisitor passes the sign-in before a stack's sites, as every other role does, and may do nothing else. It needs
-// [Level7].
+// RoleVisitor passes the sign-in before a stack's sites, as every other role does, and may do nothing else.
 const RoleVisitor Role = "visitor"
 
 // Grant gives a role for all stacks or some. Its form is ROLE, ROLE:STACK or ROLE:PREFIX*.

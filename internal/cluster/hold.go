@@ -9,7 +9,7 @@ import (
 
 // Hold keeps a service's new template from its tasks until its dependencies are ready for it and its steps
 // ([LabelPreStart]) have succeeded. Meanwhile the service's PreviousSpec does not change, and new tasks are made from
-// it; see [Service.InForce] and [Service.StartsAfterHold]. It needs [Level4].
+// it; see [Service.InForce] and [Service.StartsAfterHold].
 type Hold struct {
 	// Started counts the steps of the new template that have been given a task.
 	Started int `json:",omitempty"`
@@ -22,7 +22,7 @@ type Hold struct {
 	Failed bool `json:",omitempty"`
 	// Abandoned is set by a rollback, until the planner has told the step to stop and ended the hold.
 	Abandoned bool `json:",omitempty"`
-	// Gated keeps the hold after its last step, until the stack's [Rollout] has come to the service. It needs [Level5].
+	// Gated keeps the hold after its last step, until the stack's [Rollout] has come to the service.
 	Gated bool `json:",omitempty"`
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // The container labels that hold a service's hooks, each as a JSON list of [Hook]. As container labels they are part
-// of the task template. They need [Level4].
+// of the task template.
 const (
 	// LabelPreStart lists the steps that run once, in order and each as a side task, before the service's tasks get a
 	// new template; see [Hold].
@@ -168,10 +168,6 @@ func FindPrivilegedHook(template *swarm.TaskSpec) string {
 		}
 	}
 	return ""
-}
-
-func hasHooks(c *swarm.ContainerSpec) bool {
-	return slices.ContainsFunc(HookLabels, func(label string) bool { return c.Labels[label] != "" })
 }
 
 // StepImages returns the images that a template's steps name. They are in use like its own.

@@ -17,9 +17,6 @@ import (
 // node mounts these paths nosuid and nodev, and follows no symbolic link to them. See ADR 150.
 const LabelHostPaths = "shoal.host-paths"
 
-// HostPathFeature is the feature of a policy that grants host paths, and of a template with [LabelHostPaths].
-var HostPathFeature = Feature{"a granted host path", Level8}
-
 // TimeZoneFiles lists the host's files that anybody may mount read-only.
 var TimeZoneFiles = []string{"/etc/localtime", "/etc/timezone"}
 

@@ -32,13 +32,13 @@ type TaskFiles struct {
 // stop-first updates, or two tasks would have one name.
 func KeepsIdentity(spec *swarm.ServiceSpec) bool {
 	isJob := IsJob(spec)
-	return BehaviorOf(spec.Labels).KeepsHostname && !isJob && UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst
+	return IsComposeMode(spec.Labels) && !isJob && UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst
 }
 
 // KeepsFiles reports whether each replica of a service keeps its container's files, as long as its node and its
 // template stay the same. A task that starts while its predecessor still runs cannot get them.
 func KeepsFiles(spec *swarm.ServiceSpec) bool {
-	return BehaviorOf(spec.Labels).KeepsFiles && !IsJob(spec)
+	return IsComposeMode(spec.Labels) && !IsJob(spec)
 }
 
 // RequestRestart changes a template so that its tasks are replaced, but keep their files where [KeepsFiles] allows.

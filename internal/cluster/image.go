@@ -25,7 +25,7 @@ const (
 )
 
 // Image is an image that is in no registry, and that the swarm therefore keeps. Its ID is the digest of its manifest
-// or index, and Holders and Failures are its state part. It needs [Level4].
+// or index, and Holders and Failures are its state part.
 type Image struct {
 	ID string
 	swarm.Meta
@@ -41,9 +41,9 @@ type Image struct {
 	Sources []string `json:",omitempty"`
 	// Pushed means that the image came through the team's registry; see [PushedImageGrace].
 	Pushed bool `json:",omitempty"`
-	// WrittenBy is who has built, pushed or tagged the image, or the admin who has accepted it. It is a hint of [Level7].
+	// WrittenBy is who has built, pushed or tagged the image, or the admin who has accepted it.
 	WrittenBy *InputAuthor `json:",omitempty"`
-	// BuiltWith is why an admin's build counts as an operator's in WrittenBy. It is a hint of [Level8].
+	// BuiltWith is why an admin's build counts as an operator's in WrittenBy.
 	BuiltWith *BuildInputs `json:",omitempty"`
 
 	// Root describes the blob whose digest is the ID.
@@ -170,8 +170,6 @@ func (n *Node) WhyCannotKeep(img *Image) string {
 	switch {
 	case n.Status.State != swarm.NodeStateReady:
 		return "is down"
-	case n.FeatureLevel() < Level4:
-		return "needs a newer version of Shoal"
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain && n.Spec.Role != swarm.NodeRoleManager:
 		return "is drained"
 	case n.DiskFull != 0 && !slices.Contains(img.Holders, n.ID):
@@ -262,8 +260,6 @@ func ImageRefs(t *swarm.TaskSpec) iter.Seq[string] {
 		}
 	}
 }
-
-func hasSwarmImage(c *swarm.ContainerSpec) bool { return IsSwarmImage(c.Image) }
 
 // SwarmImageIDs yields the IDs of the swarm's images that a task spec pins, as [LabelKeeps] lists them.
 func SwarmImageIDs(t *swarm.TaskSpec) iter.Seq[string] {

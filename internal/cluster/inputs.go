@@ -13,10 +13,9 @@ type Inputs struct {
 	// EnvFiles lists the env files that were read, and the optional env_file entries that were not found.
 	EnvFiles []InputFile `json:",omitempty"`
 	// IgnoredFiles names what Git ignores in the read-only copies of the project's folders, by source. A folder ends in
-	// a slash. It is a hint of [Level8].
+	// a slash.
 	IgnoredFiles map[string][]string `json:",omitempty"`
-	// UsesDefaultFiles means that nothing has named the Compose files, so that an override file would have counted. It
-	// is a hint of [Level8].
+	// UsesDefaultFiles means that nothing has named the Compose files, so that an override file would have counted.
 	UsesDefaultFiles bool `json:",omitempty"`
 	// Origin is zero for a project outside Git, or without a remote.
 	Origin ProjectOrigin `json:",omitzero"`

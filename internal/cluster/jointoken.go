@@ -10,7 +10,7 @@ import (
 const MaxJoinTokenLifetime = 7 * 24 * time.Hour
 
 // OneTimeToken is a join token that admits one node. It stays after its use until it expires, so that this node can
-// repeat its request. It needs [Level7].
+// repeat its request.
 type OneTimeToken struct {
 	// Digest is the [HashToken] of the token's text, which the swarm does not store.
 	Digest    string
@@ -20,7 +20,7 @@ type OneTimeToken struct {
 	// NodeID is the node that has used the token, and KeyDigest the [HashToken] of the public key that it has sent.
 	NodeID    string `json:",omitempty"`
 	KeyDigest string `json:",omitempty"`
-	// CreatorAccount is as in [Account]. It is a hint of [Level8].
+	// CreatorAccount is as in [Account].
 	CreatorAccount string `json:",omitempty"`
 }
 

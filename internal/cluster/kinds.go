@@ -4,44 +4,43 @@ package cluster
 var kindTable = []struct {
 	kind      Kind
 	newRecord func() Object
-	level     int // the feature level from which a swarm may hold such a record
 }{
-	{KindSwarm, func() Object { return &Swarm{} }, Level1},
-	{KindNode, func() Object { return &Node{} }, Level1},
-	{KindService, func() Object { return &Service{} }, Level1},
-	{KindTask, func() Object { return &Task{} }, Level1},
-	{KindNetwork, func() Object { return &Network{} }, Level1},
-	{KindClaim, func() Object { return &Claim{} }, Level1},
-	{KindAuthority, func() Object { return &Authority{} }, Level1},
-	{KindSecret, func() Object { return &Secret{} }, Level1},
-	{KindSecretData, func() Object { return &SecretData{} }, Level1},
-	{KindConfig, func() Object { return &Config{} }, Level1},
-	{KindCredentials, func() Object { return &Credentials{} }, Level1},
-	{KindUnlockKey, func() Object { return &UnlockKey{} }, Level1},
-	{KindConsole, func() Object { return &Console{} }, Level3},
-	{KindAccount, func() Object { return &Account{} }, Level3},
-	{KindSession, func() Object { return &Session{} }, Level3},
-	{KindAudit, func() Object { return &Audit{} }, Level3},
-	{KindEdge, func() Object { return &Edge{} }, Level2},
-	{KindCertificate, func() Object { return &Certificate{} }, Level2},
-	{KindVolume, func() Object { return &Volume{} }, Level3},
-	{KindDNSZone, func() Object { return &DNSZone{} }, Level3},
-	{KindBackupPlace, func() Object { return &BackupPlace{} }, Level3},
-	{KindAlert, func() Object { return &Alert{} }, Level3},
-	{KindAlertRule, func() Object { return &AlertRule{} }, Level3},
-	{KindReceiver, func() Object { return &Receiver{} }, Level3},
-	{KindSilence, func() Object { return &Silence{} }, Level3},
-	{KindNotice, func() Object { return &Notice{} }, Level3},
-	{KindImage, func() Object { return &Image{} }, Level4},
-	{KindFollow, func() Object { return &Follow{} }, Level4},
-	{KindRegistryLogin, func() Object { return &RegistryLogin{} }, Level4},
-	{KindOwnCertificate, func() Object { return &OwnCertificate{} }, Level4},
-	{KindPolicy, func() Object { return &Policy{} }, Level5},
-	{KindStack, func() Object { return &Stack{} }, Level5},
-	{KindPreviewRules, func() Object { return &PreviewRules{} }, Level5},
-	{KindPreview, func() Object { return &Preview{} }, Level5},
-	{KindVariables, func() Object { return &Variables{} }, Level6},
-	{KindMaintenance, func() Object { return &Maintenance{} }, Level7},
+	{KindSwarm, func() Object { return &Swarm{} }},
+	{KindNode, func() Object { return &Node{} }},
+	{KindService, func() Object { return &Service{} }},
+	{KindTask, func() Object { return &Task{} }},
+	{KindNetwork, func() Object { return &Network{} }},
+	{KindClaim, func() Object { return &Claim{} }},
+	{KindAuthority, func() Object { return &Authority{} }},
+	{KindSecret, func() Object { return &Secret{} }},
+	{KindSecretData, func() Object { return &SecretData{} }},
+	{KindConfig, func() Object { return &Config{} }},
+	{KindCredentials, func() Object { return &Credentials{} }},
+	{KindUnlockKey, func() Object { return &UnlockKey{} }},
+	{KindConsole, func() Object { return &Console{} }},
+	{KindAccount, func() Object { return &Account{} }},
+	{KindSession, func() Object { return &Session{} }},
+	{KindAudit, func() Object { return &Audit{} }},
+	{KindEdge, func() Object { return &Edge{} }},
+	{KindCertificate, func() Object { return &Certificate{} }},
+	{KindVolume, func() Object { return &Volume{} }},
+	{KindDNSZone, func() Object { return &DNSZone{} }},
+	{KindBackupPlace, func() Object { return &BackupPlace{} }},
+	{KindAlert, func() Object { return &Alert{} }},
+	{KindAlertRule, func() Object { return &AlertRule{} }},
+	{KindReceiver, func() Object { return &Receiver{} }},
+	{KindSilence, func() Object { return &Silence{} }},
+	{KindNotice, func() Object { return &Notice{} }},
+	{KindImage, func() Object { return &Image{} }},
+	{KindFollow, func() Object { return &Follow{} }},
+	{KindRegistryLogin, func() Object { return &RegistryLogin{} }},
+	{KindOwnCertificate, func() Object { return &OwnCertificate{} }},
+	{KindPolicy, func() Object { return &Policy{} }},
+	{KindStack, func() Object { return &Stack{} }},
+	{KindPreviewRules, func() Object { return &PreviewRules{} }},
+	{KindPreview, func() Object { return &Preview{} }},
+	{KindVariables, func() Object { return &Variables{} }},
+	{KindMaintenance, func() Object { return &Maintenance{} }},
 }
 
 // Kinds lists every kind of record.
@@ -61,15 +60,4 @@ func New(k Kind) Object {
 		}
 	}
 	return nil
-}
-
-// FeatureLevel returns the feature level that a swarm needs before it may hold a record of the kind, or 0 if the kind
-// is unknown.
-func (k Kind) FeatureLevel() int {
-	for _, row := range kindTable {
-		if row.kind == k {
-			return row.level
-		}
-	}
-	return 0
 }

@@ -13,9 +13,6 @@ func TestKindTable(t *testing.T) {
 		if got := New(k).Kind(); got != k {
 			t.Errorf("New(%q) returns a %s", k, got)
 		}
-		if got := k.FeatureLevel(); got < Level1 || got > Level {
-			t.Errorf("%s has level %d, want %d to %d", k, got, Level1, Level)
-		}
 	}
 
 	if got := New("unknown"); got != nil {

@@ -247,18 +247,11 @@ var managedLabels = []LabelInfo{
 			"label it has `swarm`",
 	},
 	{
-		Name:    "shoal.behavior",
+		Name:    "shoal.earlier-rules",
 		On:      []LabelPlace{OnService},
-		Choices: []string{"0.5"},
-		Summary: "The stack was created with, or has accepted, [readiness checks of ports and automatic " +
-			"rollback](../guides/failed-deploys.md)",
-	},
-	{
-		Name:    "shoal.corrections",
-		On:      []LabelPlace{OnService},
-		Choices: []string{"0.4"},
-		Summary: "The stack was created with, or has accepted, [the behavior changes of " +
-			"0.4](compose.md#stacks-from-before-04)",
+		Choices: []string{"true"},
+		Summary: "The service has not been deployed since version 0.4, so [its next deploy](../guides/upgrading.md) " +
+			"is refused if a volume or a secret's value would change",
 	},
 	{
 		Name:   "shoal.scrub",

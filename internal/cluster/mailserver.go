@@ -63,12 +63,3 @@ func (s *ReceiverSpec) Sender() mail.Address {
 	}
 	return mail.Address{Address: s.To[0]}
 }
-
-// FeatureLevel returns the feature level that a leader needs to deliver to the receiver.
-func (s *ReceiverSpec) FeatureLevel() int {
-	from, err := mail.ParseAddress(s.From)
-	if strings.Contains(s.SMTP, "/") || err == nil && from.Address != s.From {
-		return Level4
-	}
-	return Level3
-}

@@ -24,10 +24,7 @@ const (
 )
 
 // AnchorClaims name a project. A [CITrust] needs one, because strangers share its issuer.
-var AnchorClaims = slices.Concat(firstAnchors, []string{"repositoryUuid", "oidc.circleci.com/project-id"})
-
-// firstAnchors are those of [Level4].
-var firstAnchors = []string{"repository_id", "project_id", "sub"}
+var AnchorClaims = []string{"repository_id", "project_id", "sub", "repositoryUuid", "oidc.circleci.com/project-id"}
 
 // checkedClaims are checked for every JWT, or differ in each.
 var checkedClaims = []string{"iss", "aud", "exp", "nbf", "iat", "jti"}
@@ -97,14 +94,6 @@ func (t *CITrust) Validate() error {
 
 func (t *CITrust) hasOneOf(claims []string) bool {
 	return slices.ContainsFunc(claims, func(name string) bool { return t.Claims[name] != "" })
-}
-
-// Feature returns what the managers need to let the jobs in.
-func (t *CITrust) Feature() Feature {
-	if t.hasOneOf(firstAnchors) {
-		return Feature{Name: "a CI's identity", Level: Level4}
-	}
-	return Feature{Name: "a grant for Bitbucket or CircleCI", Level: Level5}
 }
 
 func checkClaim(name, value string) error {

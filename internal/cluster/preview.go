@@ -64,7 +64,7 @@ type PreviewSpec struct {
 	// Logins has lines of an htpasswd file. If there are any, each route of a preview asks for one.
 	Logins []string `json:",omitempty"`
 	// SignIn puts the team's sign-in before each route of a preview, in place of Logins. A request without it keeps the
-	// stored value, so that an older client cannot lift it. It needs [Level7].
+	// stored value, so that an older client cannot lift it.
 	SignIn *bool `json:",omitempty"`
 	// Egress is the widest [LabelEgress] of builds and of previews without data, and DataEgress that of the others.
 	Egress     string `json:",omitempty"`
@@ -75,12 +75,12 @@ type PreviewSpec struct {
 	// Empty has the short names of the volumes that are not copied.
 	Empty []string `json:",omitempty"`
 	// Volumes has the short names of the volumes without a dump hook that the stack had when data was allowed. The
-	// swarm sets it, and ignores it in a request. It is a hint of [Level6].
+	// swarm sets it, and ignores it in a request.
 	Volumes []string `json:",omitempty"`
-	// Copy has the short names of further volumes to copy, even if they have a dump hook. It needs [Level6].
+	// Copy has the short names of further volumes to copy, even if they have a dump hook.
 	Copy []string `json:",omitempty"`
 
-	// SleepAfter is the [LabelSleepAfter] of all services of a preview, or 0 to keep that of the files. It needs [Level7].
+	// SleepAfter is the [LabelSleepAfter] of all services of a preview, or 0 to keep that of the files.
 	SleepAfter time.Duration `json:",omitempty"`
 }
 
@@ -157,13 +157,13 @@ type Preview struct {
 	// Copied names the volumes that began as copies, and Uncopied the parent's mounts with data that did not.
 	Copied   []string `json:",omitempty"`
 	Uncopied []string `json:",omitempty"`
-	// Dumps names the parent's volumes that were not copied because they have a [LabelBefore]. It is a hint of [Level6].
+	// Dumps names the parent's volumes that were not copied because they have a [LabelBefore].
 	Dumps []string `json:",omitempty"`
 	// Unlisted names the parent's volumes that were not copied because they were added after data was allowed.
-	// Unscrubbed names the copies that hold a dump, or that no scrub script has mounted. Both are hints of [Level6].
+	// Unscrubbed names the copies that hold a dump, or that no scrub script has mounted.
 	Unlisted   []string `json:",omitempty"`
 	Unscrubbed []string `json:",omitempty"`
-	// IsDerived is false for a preview that has not been deployed since 0.4.0. It is a hint of [Level6].
+	// IsDerived is false for a preview that has not been deployed since 0.4.0.
 	IsDerived bool `json:",omitempty"`
 
 	State   PreviewState

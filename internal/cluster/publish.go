@@ -18,8 +18,7 @@ const (
 	// LabelPublishAddress restricts published ports to a comma-separated list of node addresses and subnets. Single
 	// ports can have their own; see [PortLabel].
 	LabelPublishAddress = "shoal.publish.address"
-	// LabelPublishFrom lists who may reach published ports, as [reach.Sources]. Single ports can have their own. It
-	// needs [Level5].
+	// LabelPublishFrom lists who may reach published ports, as [reach.Sources]. Single ports can have their own.
 	LabelPublishFrom = "shoal.publish.from"
 	// LabelPublishMasquerade, if true, makes tasks see the address of the node that received a connection instead of
 	// the client's. It is for tasks whose replies would not find their way back otherwise.
@@ -37,7 +36,7 @@ type Publishing struct {
 	At         []netip.Prefix `json:",omitempty"`
 	Masquerade bool           `json:",omitempty"`
 	Sticky     bool           `json:",omitempty"`
-	// From lists who may connect. It belongs to [Level5].
+	// From lists who may connect.
 	From reach.Sources `json:",omitempty"`
 }
 

@@ -39,7 +39,7 @@ func QueueTimeout(spec *swarm.ServiceSpec) time.Duration {
 	case hasLabel:
 		timeout, _ := parseQueueTimeout(value) // validated with the spec
 		return timeout
-	case BehaviorOf(spec.Labels).QueuesRequests:
+	case IsComposeMode(spec.Labels):
 		return defaultQueueTimeout
 	}
 	return 0

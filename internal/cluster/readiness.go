@@ -33,7 +33,7 @@ type Sockets struct {
 	// Only is set if the container has too many sockets to record, or changes them too often. Nothing is then known
 	// about other ports than these.
 	Only []uint16 `json:",omitempty"`
-	// IPv6Only holds the ports whose socket on :: has refused a connection over IPv4. It is a hint of [Level7].
+	// IPv6Only holds the ports whose socket on :: has refused a connection over IPv4.
 	IPv6Only []uint16 `json:",omitempty"`
 }
 
@@ -48,8 +48,6 @@ type Readiness struct {
 	AwaitsPorts bool `json:",omitempty"`
 	// Timeout is the value of [LabelReadyTimeout], or 0 without that label.
 	Timeout time.Duration `json:",omitempty"`
-
-	// The remaining fields belong to [Level7].
 
 	// ReportsSockets asks for the task's listeners although it has no routed or published port.
 	ReportsSockets bool `json:",omitempty"`

@@ -22,16 +22,14 @@ type Swarm struct {
 	// LongestCert is the longest certificate expiry ever configured, or 0 if the setting never changed; see
 	// [Swarm.CertsExpiredAt].
 	LongestCert time.Duration `json:",omitempty"`
-	// Level is the highest feature level that records may use; 0 means 1. It never falls. See [Level].
+	// Level is the [Level] that a manager needs to read the records. It never falls.
 	Level int `json:",omitempty"`
-	// FounderLevel is the level of the version that created the swarm, so using it undoes no upgrade. If an older
-	// manager drops the field, the swarm counts as upgraded.
-	FounderLevel int `json:",omitempty"`
-	// Switch tells how far the switch to encryption is, or how the last one failed. It needs [Level4].
+	// NextMigration is the number of the next step of package migrate while an upgrade is being finished, or else 0.
+	NextMigration int `json:",omitempty"`
+	// Switch tells how far the switch to encryption is, or how the last one failed.
 	Switch Switch `json:"Switch,omitzero"`
-	// Restore is set if the swarm was restored from a backup place. It needs [Level5].
+	// Restore is set if the swarm was restored from a backup place.
 	Restore *Restore `json:",omitempty"`
-	next
 }
 
 // Node is a member of the swarm. Spec, Index, DataPathAddr and IngressAddr are its spec part; the rest is state.
@@ -45,7 +43,7 @@ type Node struct {
 	DataPathAddr netip.Addr `json:"DataPathAddr,omitzero"`
 	// IngressAddr is the node's own address on the ingress network.
 	IngressAddr netip.Addr `json:"IngressAddr,omitzero"`
-	// Level is the highest feature level that the node supports; 0 means 1.
+	// Level is the [Level] of the node's release.
 	Level int `json:",omitempty"`
 	// DiskFull is the disk usage, in percent, at which the node stopped taking tasks, or 0 if it takes them.
 	DiskFull int `json:",omitempty"`
@@ -53,17 +51,14 @@ type Node struct {
 	Encryption Encryption `json:"Encryption,omitzero"`
 	// Addrs holds the host's IPv4 and IPv6 addresses, sorted. It includes ::1 if the host has IPv6.
 	Addrs []netip.Addr `json:",omitempty"`
-	// Stop is set while [Node.IsStopped]. It is a hint of [Level4].
-	Stop NodeStop `json:"Stop,omitzero"`
-	// Boot is a hint of [Level5].
-	Boot NodeBoot `json:"Boot,omitzero"`
-	// Uplink is a hint of [Level5].
-	Uplink Uplink `json:"Uplink,omitzero"`
+	// Stop is set while [Node.IsStopped].
+	Stop   NodeStop `json:"Stop,omitzero"`
+	Boot   NodeBoot `json:"Boot,omitzero"`
+	Uplink Uplink   `json:"Uplink,omitzero"`
 	// MaintenanceUntil ends the window of a reboot or an upgrade, in swarm time. An outage that begins before then is
-	// planned, however long it lasts, so the node's volumes do not fail over. It is a hint of [Level6].
+	// planned, however long it lasts, so the node's volumes do not fail over.
 	MaintenanceUntil time.Time `json:"MaintenanceUntil,omitzero"`
-	// UnsupportedLimits names the limits that the node's kernel cannot enforce: "memory", "cpus" or "pids". It is a hint
-	// of [Level7].
+	// UnsupportedLimits names the limits that the node's kernel cannot enforce: "memory", "cpus" or "pids".
 	UnsupportedLimits []string `json:",omitempty"`
 }
 
@@ -84,7 +79,7 @@ type Service struct {
 	swarm.Service
 	StateVersion uint64 `json:",omitempty"`
 	// SpreadZones makes zones the default placement preference; see [Service.SpreadsOverZones]. It is set at creation,
-	// from [Level3] on, so that an upgrade changes the placement of no existing service.
+	// so that an upgrade changes the placement of no existing service.
 	SpreadZones bool `json:",omitempty"`
 	// Schedule is the status of a scheduled job, and nil for other services.
 	Schedule *ScheduleStatus `json:",omitempty"`
@@ -100,21 +95,21 @@ type Service struct {
 	// Canary is set while an update with canaries is under way.
 	Canary *Canary `json:",omitempty"`
 	// Pulled holds the digest that a registry has given for each image reference, with the service's own login. It
-	// lets nodes get the image from each other. It is a hint of [Level4].
+	// lets nodes get the image from each other.
 	Pulled map[string]string `json:",omitempty"`
 	// Tag is what the checks of the image's tag have found, or nil.
 	Tag *TagStatus `json:",omitempty"`
-	// Gap is set while new connections wait for the service's next task. It is a hint of [Level7].
+	// Gap is set while new connections wait for the service's next task.
 	Gap gap.Gap `json:",omitzero"`
-	// Sleep is nil while the service is awake. It is a hint of [Level7]: without it, the prepared tasks start.
+	// Sleep is nil while the service is awake.
 	Sleep *sleep.State `json:",omitempty"`
 	// StoppedOn says where the service's tasks ran when all of them were last stopped on purpose, which deletes them. A
-	// node whose disk has filled up still takes them back. It is a hint of [Level7].
+	// node whose disk has filled up still takes them back.
 	StoppedOn []SlotNode `json:",omitempty"`
 	// StoppedDuring is the [Rollout.BaseIndex] of the rollout during which the service has lost its replicas, or 0; see
-	// [Service.WasStoppedDuring]. It is a hint of [Level8].
+	// [Service.WasStoppedDuring].
 	StoppedDuring uint64 `json:",omitempty"`
-	// DefaultData applies where no [LabelData] is set. It is empty for a service that predates [Level3], whose failover
+	// DefaultData applies where no [LabelData] is set. It is empty for a service that 0.1.0 has made, whose failover
 	// must not change by an upgrade. No client sends it, and every update keeps it.
 	DefaultData string `json:",omitempty"`
 }
@@ -141,13 +136,13 @@ type Task struct {
 	// Released is set once no node routes new connections to the task, so that it may be stopped; see
 	// [Task.Draining]. It is cleared if the task is taken back, and when Traffic changes.
 	Released bool `json:",omitempty"`
-	// Traffic is a hint of [Level8]; see [Task.TakesConnections].
+	// Traffic is read through [Task.TakesConnections].
 	Traffic Traffic `json:",omitempty"`
 	// Global marks a task of a global service or job. Its slot is its node, which is set at creation.
 	Global bool `json:",omitempty"`
-	// Startup is state, and a hint of [Level7]. The small fields stand together, which saves padding in every task.
+	// Startup is state. The small fields stand together, which saves padding in every task.
 	Startup Startup `json:",omitzero"`
-	// ExposedPort is the container's only exposed TCP port, or 0. It needs [Level2].
+	// ExposedPort is the container's only exposed TCP port, or 0.
 	ExposedPort uint16 `json:",omitempty"`
 	// Asked and Asked6 are the IPv4 and IPv6 addresses requested for an [Attachment]. Zero means any.
 	Asked  netip.Addr `json:"Asked,omitzero"`
@@ -162,9 +157,9 @@ type Task struct {
 	// then. Status.Timestamp, by contrast, uses the node's clock and covers only the latest state.
 	RunningAt time.Time `json:"RunningAt,omitzero"`
 	EndedAt   time.Time `json:"EndedAt,omitzero"`
-	// Data is empty until the task has run with volumes that it follows. It needs [Level3].
+	// Data is empty until the task has run with volumes that it follows.
 	Data TaskData `json:",omitempty"`
-	// Refusal is why the node must not start the task. It is only sent, from [Level5] on, and never stored.
+	// Refusal is why the node must not start the task. It is only sent, and never stored.
 	Refusal string `json:",omitempty"`
 	// Mark is the [Preview.Mark] of its volumes. It too is only sent.
 	Mark string `json:",omitempty"`
@@ -174,20 +169,20 @@ type Task struct {
 	Side *Side `json:",omitempty"`
 	// Moving marks a task that is being replaced by one on a node with fewer of the service's tasks.
 	Moving bool `json:",omitempty"`
-	// Canary marks an extra task with a template on trial, in a slot of its own. It needs [Level4].
+	// Canary marks an extra task with a template on trial, in a slot of its own.
 	Canary bool `json:",omitempty"`
 	// KeepsData makes the node keep its anonymous volumes for the slot's next task; see [WithSlotVolumes]. IsPatient keeps
-	// its health check from ending it before it has passed once. Both are hints of [Level5].
+	// its health check from ending it before it has passed once.
 	KeepsData bool `json:",omitempty"`
 	IsPatient bool `json:",omitempty"`
 	// Resumes marks a task that continues a replica after its sleep. Besides the Files of the earlier container, it
-	// gets that container's image, anonymous volumes and log. It is a hint of [Level8]. See ADR 141.
+	// gets that container's image, anonymous volumes and log. See ADR 141.
 	Resumes bool `json:",omitempty"`
 
-	// The fields from here on are hints of [Level6]. Their flags come first, which saves padding in every task.
+	// The flags stand together, which saves padding in every task.
 
 	// TakesVIP makes the service's virtual addresses the task's own, so that a replica keeps its addresses. Such tasks
-	// have one slot, and never run at the same time. It needs [Level6]. See ADR 92.
+	// have one slot, and never run at the same time. See ADR 92.
 	TakesVIP bool `json:",omitempty"`
 	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed
 	// image, whose entry point may be migrating data.
@@ -216,8 +211,6 @@ type Task struct {
 	Finding *Finding `json:",omitempty"`
 	// Sockets is nil unless the node has looked at what the container listens on. It is state.
 	Sockets *Sockets `json:",omitempty"`
-
-	// The fields from here on are hints of [Level7].
 
 	// Expectation is nil if the task has no [Task.ExpectedPorts].
 	Expectation *Expectation `json:",omitempty"`
@@ -292,9 +285,9 @@ func (a *Authority) Clone() Object { return deepCopy(a) }
 func (s *Swarm) MergeState(from Object) {
 	f := from.(*Swarm)
 	s.Level = f.Level
+	s.NextMigration = f.NextMigration
 	s.Switch = f.Switch
 	s.Restore = f.Restore
-	s.next = f.next
 	s.Epoch = f.Epoch
 	s.TLSInfo = f.TLSInfo
 	s.RootRotationInProgress = f.RootRotationInProgress

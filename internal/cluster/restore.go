@@ -52,8 +52,7 @@ type RestoreMachine struct {
 	Platform swarm.Platform
 	// Room is how many bytes its disk takes before it counts as full.
 	Room int64
-	// Volumes lists the data that it has already. A plan keeps only what the restore sets aside. It is a hint of
-	// [Level8].
+	// Volumes lists the data that it has already. A plan keeps only what the restore sets aside.
 	Volumes []LocalVolume `json:",omitempty"`
 
 	// Replaces has the hostnames of the old nodes.

@@ -21,13 +21,13 @@ type Revision struct {
 	Files []File `json:",omitempty"`
 	// Attachments holds the Compose files that those include or extend.
 	Attachments []File `json:",omitempty"`
-	// Variables says how the files were read. It is nil if the client or the swarm was older than [Level6].
+	// Variables says how the files were read. It is nil in a revision from before 0.5.0.
 	Variables *VariableUse `json:",omitempty"`
 	// Services holds the result of [PortableSpec] for each service, by name.
 	Services map[string]swarm.ServiceSpec
 	// ParsedBySpec names the services whose files were read by the Compose specification; see ADR 34.
 	ParsedBySpec []string `json:"Corrected,omitempty"`
-	// FollowsFailure means that the revision before this one did not go live. Below [Level5] nothing else records that.
+	// FollowsFailure means that the revision before this one did not go live. Before 0.4.0 nothing else records that.
 	FollowsFailure bool `json:",omitempty"`
 	// Commit is set if the revision comes from Git.
 	Commit *Commit `json:",omitempty"`

@@ -77,7 +77,7 @@ func AllowsOverlap(spec *swarm.ServiceSpec) bool {
 func DefaultsToStartFirst(spec *swarm.ServiceSpec) bool {
 	isOnlyWriter := WritesData(&spec.TaskTemplate) && !AllowsOverlap(spec)
 	isExclusive := isOnlyWriter || len(HostPorts(spec.EndpointSpec)) > 0 || HasFixedAddress(&spec.TaskTemplate)
-	return BehaviorOf(spec.Labels).ChoosesUpdateOrder && labels.WantEdge(spec.Labels) && !isExclusive
+	return IsComposeMode(spec.Labels) && labels.WantEdge(spec.Labels) && !isExclusive
 }
 
 // HasCompatibleData reports whether a service's labels say that its versions can read each other's files.

@@ -102,24 +102,6 @@ func ScheduleOf(spec *swarm.ServiceSpec) (*Schedule, error) {
 	return s, nil
 }
 
-// SpellingLevel returns the feature level that a leader needs to read the times in the labels of a valid spec.
-func SpellingLevel(spec *swarm.ServiceSpec) int {
-	if hasLongFreeze(spec) {
-		return Level6
-	}
-
-	for _, label := range []string{LabelDeadline, LabelScaleUpWindow, LabelScaleDownWindow} {
-		if value := spec.Labels[label]; timespec.Plain(value) != value {
-			return Level4
-		}
-	}
-
-	if !cron.IsPlain(spec.Labels[LabelSchedule]) || hasNewSpelling(spec) {
-		return Level4
-	}
-	return Level1
-}
-
 // Scheduled reports whether spec has a schedule. It does not validate the labels.
 func Scheduled(spec *swarm.ServiceSpec) bool {
 	_, ok := spec.Labels[LabelSchedule]

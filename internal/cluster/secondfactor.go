@@ -1,7 +1,7 @@
 package cluster
 
 // SecondFactor is what a user must show in addition to the password: a time-based code (TOTP, RFC 6238), or a recovery
-// code. It needs [Level7].
+// code.
 type SecondFactor struct {
 	// Key is shared with the user's authenticator app, in base 32.
 	Key string

@@ -24,13 +24,6 @@ func SecretVariable(r *swarm.SecretReference) (name string, ok bool) {
 	return strings.CutPrefix(r.File.Name, "env:")
 }
 
-func hasSecretVariables(c *swarm.ContainerSpec) bool {
-	return slices.ContainsFunc(c.Secrets, func(r *swarm.SecretReference) bool {
-		_, ok := SecretVariable(r)
-		return ok
-	})
-}
-
 // SetsVariable reports whether a list of NAME=VALUE gives the variable a value.
 func SetsVariable(env []string, name string) bool {
 	return slices.ContainsFunc(env, func(kv string) bool { return strings.HasPrefix(kv, name+"=") })

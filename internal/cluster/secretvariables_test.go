@@ -31,9 +31,6 @@ func TestTargetsOfSecretVariables(t *testing.T) {
 		if (err == nil) != (tc.want == "") || !strings.Contains(fmt.Sprint(err), tc.want) {
 			t.Errorf("%s: got %v, want %q", tc.targets, err, tc.want)
 		}
-		if FindLevel4Feature(&spec.TaskTemplate) == "" {
-			t.Errorf("%s: older nodes would get the task", tc.targets)
-		}
 	}
 }
 

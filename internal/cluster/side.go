@@ -25,7 +25,7 @@ const (
 
 // Side marks a side task: a task of a service that runs one command once, beside the replicas and with their secrets,
 // networks, volumes and placement. It has no slot, published port, DNS entry, reservation, health check, hook or
-// restart. Its desired state is complete while it may run. It needs [Level4].
+// restart. Its desired state is complete while it may run.
 type Side struct {
 	Kind SideKind
 	// Step is a step's place in its list, from 1.

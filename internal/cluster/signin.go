@@ -12,9 +12,6 @@ import (
 // LabelSignIn puts the console's sign-in before all routes to a service. See ADR 129.
 const LabelSignIn = "shoal.http.sign-in"
 
-// SignInFeature is the feature of a service that [RequiresSignIn]. An older manager would serve it to anybody.
-var SignInFeature = Feature{"the label " + LabelSignIn, Level7}
-
 // RequiresSignIn reports whether a service's labels ask for the team's sign-in.
 func RequiresSignIn(serviceLabels map[string]string) bool {
 	return isSignInOn(serviceLabels[LabelSignIn])

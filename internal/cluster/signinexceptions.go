@@ -24,17 +24,6 @@ func SignInExceptionsOf(serviceLabels map[string]string) (httproute.OpenPaths, h
 	return open, origins
 }
 
-// FindSignInExceptionFeature returns the feature of a service whose sign-in has an exception. An older manager would
-// not notice that a rollback or a preview widens it.
-func FindSignInExceptionFeature(spec *swarm.ServiceSpec) Feature {
-	for _, label := range signInExceptions {
-		if spec.Labels[label] != "" && RequiresSignIn(spec.Labels) {
-			return Feature{"the label " + label, Level8}
-		}
-	}
-	return Feature{}
-}
-
 // RemoveSignIn removes the sign-in and its exceptions from a service's labels.
 func RemoveSignIn(serviceLabels map[string]string) {
 	delete(serviceLabels, LabelSignIn)

@@ -19,9 +19,6 @@ const (
 	maxSleepAfter = 30 * 24 * time.Hour
 )
 
-// SleepFeature is the feature of a service that [MaySleep].
-var SleepFeature = Feature{"the label " + LabelSleepAfter, Level7}
-
 // SleepAfter returns how long the service's stack must be idle before the service sleeps, or 0 if it never does.
 func SleepAfter(spec *swarm.ServiceSpec) time.Duration {
 	value, hasLabel := spec.Labels[LabelSleepAfter]

@@ -62,7 +62,7 @@ func SlotVolumePaths(service string, t *swarm.TaskSpec) (paths []string) {
 // WantsSlotVolumes reports whether a service keeps the data of its anonymous volumes. A job's slots end with its run.
 func WantsSlotVolumes(spec *swarm.ServiceSpec) bool {
 	isJob := IsJob(spec)
-	return BehaviorOf(spec.Labels).KeepsAnonymousVolumes && spec.Labels[LabelData] != DataAny && !isJob
+	return IsComposeMode(spec.Labels) && spec.Labels[LabelData] != DataAny && !isJob
 }
 
 // WithSlotVolumes returns a container's mounts with slot volumes for the anonymous ones, and for those of its image that

@@ -22,35 +22,32 @@ type Stack struct {
 	// Outcomes is ordered by number. It lacks the revisions that clients have saved by themselves.
 	Outcomes []Outcome
 	// MigratedAt is the start of the last rollout whose migrations brought all the stack's data up to date, including
-	// data that had been restored. It is a hint of [Level6].
+	// data that had been restored.
 	MigratedAt time.Time `json:"MigratedAt,omitzero"`
-	// PausesImageUpdates is set from a restore to an earlier time, or a key rotation, until the next deploy. It needs
-	// [Level6].
+	// PausesImageUpdates is set from a restore to an earlier time, or a key rotation, until the next deploy.
 	PausesImageUpdates bool `json:",omitempty"`
-	// PausedByRotation means that a key rotation has set PausesImageUpdates. It is a hint of [Level7].
+	// PausedByRotation means that a key rotation has set PausesImageUpdates.
 	PausedByRotation bool `json:",omitempty"`
 	// Rollout belongs to the last outcome. It is nil once that is live.
 	Rollout *Rollout `json:",omitempty"`
-	// IsProtected means that the stack cannot be removed, and refuses changes that take something away from it. It needs
-	// [Level6].
+	// IsProtected means that the stack cannot be removed, and refuses changes that take something away from it.
 	IsProtected bool `json:",omitempty"`
-	// States holds what the stack's restore points name. It and Replaced need [Level7].
+	// States holds what the stack's restore points name.
 	States   []StackState  `json:",omitempty"`
 	Replaced *ReplacedData `json:",omitempty"`
 	// LoopbackPorts lists the ports that a user has chosen to publish only on 127.0.0.1, although the files give them
-	// no address. It needs [Level7].
+	// no address.
 	LoopbackPorts []LoopbackPort `json:",omitempty"`
-	// HandRestrictions holds what people had closed by hand in services that were removed since. It is a hint of
-	// [Level8]. For it and for LoopbackPorts, the record outlasts the stack's revisions; see ADR 152.
+	// HandRestrictions holds what people had closed by hand in services that were removed since. For it and for
+	// LoopbackPorts, the record outlasts the stack's revisions; see ADR 152.
 	HandRestrictions []HandRestriction `json:",omitempty"`
 	// Former holds, oldest first, services as they were when they lost ports or routes. The record outlasts the
-	// revisions for it too; see ADR 151. It is a hint of [Level8].
+	// revisions for it too; see ADR 151.
 	Former []FormerService `json:",omitempty"`
 	// Missed names the services that should have been running when they were removed, unless that was planned. A name
-	// counts only while its service is absent, and part of the live revision. It is a hint of [Level8].
+	// counts only while its service is absent, and part of the live revision.
 	Missed []string `json:",omitempty"`
 	// ShownLimitations is a hash of the limitations that a deploy has shown last, which the next need not repeat.
-	// It is a hint of [Level8].
 	ShownLimitations string `json:",omitempty"`
 }
 
@@ -64,7 +61,7 @@ type ServicePort struct {
 // LoopbackPort is a published TCP port that is only for 127.0.0.1, with the service that has had it last.
 type LoopbackPort struct {
 	ServicePort
-	// Published is 0 if the swarm chooses the number, and in records of version 0.6.0. It is a hint of [Level8].
+	// Published is 0 if the swarm chooses the number, and in records of version 0.6.0.
 	Published uint32 `json:",omitempty"`
 }
 
@@ -219,15 +216,15 @@ type Outcome struct {
 	Origin   string   `json:",omitempty"`
 	Warnings []string `json:",omitempty"`
 	// Inputs is kept only for the latest revision, and for the one that applies again if that is rolled back
-	// automatically. It is a hint of [Level6].
+	// automatically.
 	Inputs *Inputs `json:",omitempty"`
 	// DataMark is the last migration that its code needs: its own once that has succeeded, or else that of an earlier
-	// revision. It is a hint of [Level6].
+	// revision.
 	DataMark DataMark `json:"DataMark,omitzero"`
-	// IsForCommand means that it has only prepared a service for a one-off command. It is a hint of [Level8].
+	// IsForCommand means that it has only prepared a service for a one-off command.
 	IsForCommand bool `json:",omitempty"`
 	// OtherCodeAt is when a one-off command first ran other code than its services, and so may have migrated its data.
-	// It is in swarm time, and a hint of [Level8].
+	// It is in swarm time.
 	OtherCodeAt time.Time `json:"OtherCodeAt,omitzero"`
 
 	State RevisionState
@@ -237,47 +234,43 @@ type Outcome struct {
 	// WentBack means that the services which it had changed have their earlier specs again, but for those in Stayed.
 	WentBack bool     `json:",omitempty"`
 	Stayed   []string `json:",omitempty"`
-	// ChangedFiles holds some of the files that the services in Stayed have changed in their volumes. It is a hint of
-	// [Level7].
+	// ChangedFiles holds some of the files that the services in Stayed have changed in their volumes.
 	ChangedFiles []string `json:",omitempty"`
-	// SetAside names the data that unvisited tasks had changed, and that the rollback has replaced with start copies. It
-	// is a hint of [Level7].
+	// SetAside names the data that unvisited tasks had changed, and that the rollback has replaced with start copies.
 	SetAside []string `json:",omitempty"`
 	// LeftFiles holds some of the files whose changes have stayed although their services went back. HasOnlyAppended
-	// means that all those changes are appended text. Both are hints of [Level8].
+	// means that all those changes are appended text.
 	LeftFiles       []string `json:",omitempty"`
 	HasOnlyAppended bool     `json:",omitempty"`
 	// OtherWriters names the services whose unchanged or older tasks could write wherever the failed tasks' files have
-	// changed. A node sees what has changed, but not who has changed it. It is a hint of [Level8].
+	// changed. A node sees what has changed, but not who has changed it.
 	OtherWriters []string `json:",omitempty"`
 	// HostFolders holds some of the host folders in which its tasks may have done more than append text. No checkpoint
-	// has those. It is a hint of [Level8].
+	// has those.
 	HostFolders []string `json:",omitempty"`
 	// Connected names the services whose new tasks or hooks had opened a connection when it failed, in a stack where
-	// that may have reached data. It is a hint of [Level8].
+	// that may have reached data.
 	Connected []string `json:",omitempty"`
 	// LeftDataAlone means that it has failed, and that its tasks and hooks are known to have left nothing in a volume, and
-	// not to have connected to a service that has one. It is a hint of [Level8].
+	// not to have connected to a service that has one.
 	LeftDataAlone bool `json:",omitempty"`
 	// KeptCode has, by service, the [CodeOf] an earlier failed revision that has stayed in place of its own. Pruned
-	// names its services that such a revision has removed, and that have stayed away. Both are hints of [Level8].
+	// names its services that such a revision has removed, and that have stayed away.
 	KeptCode map[string]string `json:",omitempty"`
 	Pruned   []string          `json:",omitempty"`
-	// Restore is set if it also replaces the stack's data. It is a hint of [Level8].
+	// Restore is set if it also replaces the stack's data.
 	Restore RestoreOutcome `json:"Restore,omitzero"`
-	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration. It is a
-	// hint of [Level6].
+	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration.
 	Migrated []string `json:",omitempty"`
 	// KeptRestrictions describes its restrictions that stay in force although it went back, because an automatic rollback
-	// opens nothing. It is a hint of [Level6].
+	// opens nothing.
 	KeptRestrictions []string `json:",omitempty"`
-	// NoCheckpoint says why the revision went on without a checkpoint, although it may have changed the data. It is a
-	// hint of [Level7].
+	// NoCheckpoint says why the revision went on without a checkpoint, although it may have changed the data.
 	NoCheckpoint string `json:",omitempty"`
 	// WasLive means that all its services have run. A rollback looks for such a revision.
 	WasLive bool `json:",omitempty"`
 	// LiveAt is when it went live, in swarm time, and Changed names the services that it gave a new template. Only the
-	// latest revision keeps them. Both are hints of [Level7].
+	// latest revision keeps them.
 	LiveAt  time.Time `json:"LiveAt,omitzero"`
 	Changed []string  `json:",omitempty"`
 	// WasWritten means that it was superseded with nothing failed, and nothing left to do but to start tasks.
@@ -292,15 +285,14 @@ type Rollout struct {
 	IsStaged bool `json:",omitempty"`
 	// IsRollback means that no step runs and no canary.
 	IsRollback bool `json:",omitempty"`
-	// FollowsUnsafeAttempt means that an earlier rollout of the same revision has not [Outcome.LeftDataAlone]. It is a
-	// hint of [Level8].
+	// FollowsUnsafeAttempt means that an earlier rollout of the same revision has not [Outcome.LeftDataAlone].
 	FollowsUnsafeAttempt bool `json:",omitempty"`
 	// FollowsTags means that checks of tags have begun it.
 	FollowsTags bool `json:",omitempty"`
 
-	// Preparation is set until the nodes have the new images. Until then no service changes. It needs [Level6].
+	// Preparation is set until the nodes have the new images. Until then no service changes.
 	Preparation *Preparation `json:",omitempty"`
-	// Checkpoint and Restore also come before the first change. Both need [Level6].
+	// Checkpoint and Restore also come before the first change.
 	Checkpoint *CheckpointStage `json:",omitempty"`
 	Restore    *DataRestore     `json:",omitempty"`
 	// Changes has each service behind those that it depends on.
@@ -308,11 +300,10 @@ type Rollout struct {
 	// Unchanged names the revision's other services. They too must be up for it to be live.
 	Unchanged []string `json:",omitempty"`
 	// Healthy names the unchanged services that were up at the submission. If one of them fails, the revision has broken
-	// it. Recheck is set once their tasks have been asked for a health check. Both are hints of [Level6].
+	// it. Recheck is set once their tasks have been asked for a health check.
 	Healthy []string `json:",omitempty"`
 	Recheck *Recheck `json:",omitempty"`
-	// WriteCheck is set between a failure and its undo, if tasks may have changed their volumes. It is a hint of
-	// [Level7].
+	// WriteCheck is set between a failure and its undo, if tasks may have changed their volumes.
 	WriteCheck *WriteCheck `json:",omitempty"`
 	// Undo is set while a revision that has failed is being taken back.
 	Undo []*ServiceChange `json:",omitempty"`
@@ -335,7 +326,7 @@ type Author struct {
 	Via    string  `json:",omitempty"`
 	Grants []Grant `json:",omitempty"`
 	// Accounts names the accounts that gave the grants. The rollout stops when they lose the role. It is empty for users
-	// of the Engine API, who have no account. It is a hint of [Level6].
+	// of the Engine API, who have no account.
 	Accounts []string `json:",omitempty"`
 }
 
@@ -381,8 +372,7 @@ type ServiceChange struct {
 	Before *swarm.ServiceSpec `json:",omitempty"`
 	// Login is an X-Registry-Auth header. The API never shows it.
 	Login string `json:",omitempty"`
-	// SingleFiles has the targets of those mounts of the project's files that are one file; see [CompareProgram]. It is a
-	// hint of [Level8].
+	// SingleFiles has the targets of those mounts of the project's files that are one file; see [CompareProgram].
 	SingleFiles []string `json:",omitempty"`
 	// Returns means that a removed service is created again if the revision fails.
 	Returns bool `json:",omitempty"`
@@ -399,9 +389,9 @@ type ServiceChange struct {
 	After []string `json:",omitempty"`
 
 	Progress Progress `json:",omitempty"`
-	// MovedAt is when Progress last advanced, in swarm time. It is a hint of [Level6].
+	// MovedAt is when Progress last advanced, in swarm time.
 	MovedAt time.Time `json:"MovedAt,omitzero"`
 	// AccessDigest is a hash of the service's ports, routes and egress list as the rollout found or last wrote them. It
-	// shows whether another command has changed them since. It is a hint of [Level6].
+	// shows whether another command has changed them since.
 	AccessDigest string `json:",omitempty"`
 }

@@ -31,10 +31,10 @@ type Startup struct {
 	// or merely keep a pool of connections.
 	IsOnlyConnected bool `json:",omitempty"`
 	// IsResting means that the task is not ready although it listens. For [RestTime] it has used no CPU or disk, has
-	// kept its listeners, and has neither used an outbound connection nor waited on one. It is a hint of [Level8].
+	// kept its listeners, and has neither used an outbound connection nor waited on one.
 	IsResting bool `json:",omitempty"`
 	// IsCalled means that the task is resting, while another task of its stack and node waits to connect to one of
-	// its [Task.ExpectedPorts]. It is a hint of [Level8].
+	// its [Task.ExpectedPorts].
 	IsCalled bool `json:",omitempty"`
 	// IsSettling means that the task runs, has answered nobody, and still uses the CPU for its start, so it
 	// may yet crash.

@@ -1,12 +1,17 @@
-//go:build !shoal_next
-
 package cluster
 
 import (
 	"cmp"
 	"encoding"
+	"flag"
+	"maps"
+	"os"
 	"reflect"
+	"slices"
 	"strings"
+	"testing"
+
+	gocmp "github.com/google/go-cmp/cmp"
 )
 
 // storedFields is a set of lines such as "task.Finding.Kind string": a path in a record's JSON, and its JSON type. Paths
@@ -61,5 +66,29 @@ func (f storedFields) addFields(path string, t reflect.Type) {
 		case field.IsExported():
 			f.addValue(path+"."+cmp.Or(name, field.Name), field.Type)
 		}
+	}
+}
+
+var updateFields = flag.Bool("update-fields", false, "write the list of stored fields")
+
+// A field that changes its name or type would be lost from every data folder and backup, without an error.
+func TestStoredFieldsAreListed(t *testing.T) {
+	const file = "testdata/storedfields.txt"
+	stored := slices.Sorted(maps.Keys(listStoredFields()))
+	if *updateFields {
+		if err := os.WriteFile(file, []byte(strings.Join(stored, "\n")+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	data, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	listed := strings.FieldsFunc(string(data), func(r rune) bool { return r == '\n' || r == '\r' })
+	if diff := gocmp.Diff(listed, stored); diff != "" {
+		t.Errorf("the stored fields have changed (-listed +stored). Follow \"Adding a field to a record\" in "+
+			"CONTRIBUTING.md, then run this test with -update-fields:\n%s", diff)
 	}
 }

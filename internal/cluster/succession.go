@@ -25,7 +25,7 @@ func RollbackOrderOf(spec *swarm.ServiceSpec) swarm.UpdateOrder {
 	switch c := spec.RollbackConfig; {
 	case c != nil && c.Order != "":
 		return c.Order
-	case BehaviorOf(spec.Labels).ChoosesUpdateOrder:
+	case IsComposeMode(spec.Labels):
 		// Whether two versions may run at once does not depend on the direction.
 		return UpdateOrderOf(spec)
 	}
@@ -36,7 +36,7 @@ func RollbackOrderOf(spec *swarm.ServiceSpec) swarm.UpdateOrder {
 // behavior, and sets no failure action of its own.
 func RollsBackByDefault(spec *swarm.ServiceSpec) bool {
 	action := cmp.Or(spec.UpdateConfig, &swarm.UpdateConfig{}).FailureAction
-	return BehaviorOf(spec.Labels).RollsBackByDefault && action == ""
+	return IsComposeMode(spec.Labels) && action == ""
 }
 
 // HasStarted reports whether the task's program has run, however briefly. Where the status does not tell, it reports

@@ -36,7 +36,7 @@ type TagCheck struct {
 	OnlyNotifies bool
 }
 
-// TagStatus is what the checks of a service's tag have found. It is written only when that changes. It needs [Level4].
+// TagStatus is what the checks of a service's tag have found. It is written only when that changes.
 type TagStatus struct {
 	// Newer is a digest that the tag had at the last check and that the service has not taken. NewerThan is the
 	// service's image at that time.
@@ -50,9 +50,9 @@ type TagStatus struct {
 	Failure      string    `json:",omitempty"`
 	FailingSince time.Time `json:"FailingSince,omitzero"`
 	// IsPaused is [Stack.PausesImageUpdates] for a service without such a record. A user's update of the service ends
-	// the pause. It needs [Level6].
+	// the pause.
 	IsPaused bool `json:",omitempty"`
-	// PausedByRotation means that a key rotation has set IsPaused. It is a hint of [Level7].
+	// PausedByRotation means that a key rotation has set IsPaused.
 	PausedByRotation bool `json:",omitempty"`
 }
 

@@ -17,8 +17,6 @@ func (s *Service) ExplainTag(sw *Swarm, now time.Time) (lines []string) {
 		return nil
 	case sw.IsDrill():
 		return []string{check.Tag + " is not checked in a drill"}
-	case sw.FeatureLevel() < Level4:
-		return []string{check.Tag + " is not checked before 'shoal swarm finish-upgrade'"}
 	}
 
 	status := s.TagStatus()

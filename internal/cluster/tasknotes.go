@@ -2,10 +2,9 @@ package cluster
 
 // TaskNotes holds what a node reports about only a few tasks.
 type TaskNotes struct {
-	Writes   *Writes  `json:",omitempty"`
-	Warnings []string `json:",omitempty"`
-	// Stop is a hint of [Level8].
-	Stop StopPhase `json:",omitempty"`
+	Writes   *Writes   `json:",omitempty"`
+	Warnings []string  `json:",omitempty"`
+	Stop     StopPhase `json:",omitempty"`
 }
 
 // NewTaskNotes returns a value for [Task.Notes], which is nil if there is nothing to note.

@@ -54,12 +54,12 @@ type Console struct {
 
 	Enabled bool `json:",omitempty"`
 	Spec    ConsoleSpec
-	// ServesAPI opens the API, the registry and the hooks beside the page. It is a hint of [Level4].
+	// ServesAPI opens the API, the registry and the hooks beside the page.
 	ServesAPI bool `json:",omitempty"`
 	// CA is made for the first self-signed listener, and lasts until the console is stopped.
 	CA ConsoleCA `json:"CA,omitzero"`
 	// RequiresSecondFactor makes every user with a password enroll one. It is not part of Spec, which an older client
-	// replaces as a whole. It needs [Level7].
+	// replaces as a whole.
 	RequiresSecondFactor bool `json:",omitempty"`
 }
 
@@ -69,10 +69,10 @@ type ConsoleSpec struct {
 	Port uint16
 	// CertSecret names the secret with the certificate chain and its key, in PEM. If empty, the edge orders them.
 	CertSecret string `json:",omitempty"`
-	// SelfSigned has each manager sign its certificate with [Console.CA] instead. It belongs to [Level4].
+	// SelfSigned has each manager sign its certificate with [Console.CA] instead.
 	SelfSigned bool     `json:",omitempty"`
 	OIDC       OIDCSpec `json:"OIDC,omitzero"`
-	// From lists who may reach the console. It needs [Level5].
+	// From lists who may reach the console.
 	From reach.Sources `json:",omitempty"`
 }
 
@@ -86,9 +86,9 @@ type OIDCSpec struct {
 	GroupsClaim string `json:",omitempty"`
 	// CACert, in PEM, replaces the host's roots for reaching the provider.
 	CACert string `json:",omitempty"`
-	// Scopes are separated by blanks; "" chooses them by what the provider lists. They belong to [Level4].
+	// Scopes are separated by blanks; "" chooses them by what the provider lists.
 	Scopes string `json:",omitempty"`
-	// TrustMail takes every mail address from the provider as verified. It belongs to [Level4].
+	// TrustMail takes every mail address from the provider as verified.
 	TrustMail bool `json:",omitempty"`
 }
 
@@ -117,12 +117,12 @@ type Account struct {
 	SecondFactor *SecondFactor `json:",omitempty"`
 
 	// CreatedBy names who has made the token, the user's last invitation, or the grant. ExpiresAt outlasts a token's
-	// session. They and CI belong to [Level4].
+	// session.
 	CreatedBy string    `json:",omitempty"`
 	ExpiresAt time.Time `json:"ExpiresAt,omitzero"`
 	CI        *CITrust  `json:",omitempty"`
 	// CreatorAccount is the account that gave CreatedBy the admin role, such as a group. It is empty for a user of a
-	// manager's own API. It is a hint of [Level8].
+	// manager's own API.
 	CreatorAccount string `json:",omitempty"`
 }
 
@@ -138,11 +138,11 @@ type Session struct {
 	// Accounts names the accounts whose current roles apply.
 	Accounts []string
 	EndsAt   time.Time
-	// Bearer marks the session of a [Token], which opens the API but not the console. It belongs to [Level4].
+	// Bearer marks the session of a [Token], which opens the API but not the console.
 	Bearer bool `json:",omitempty"`
-	// Code marks the one-time code of `shoal context login`, which opens nothing. It belongs to [Level4].
+	// Code marks the one-time code of `shoal context login`, which opens nothing.
 	Code bool `json:",omitempty"`
-	// SiteKey signs the codes and cookies with which a browser's session enters sites. It is a hint of [Level7].
+	// SiteKey signs the codes and cookies with which a browser's session enters sites.
 	SiteKey string `json:",omitempty"`
 }
 
@@ -160,8 +160,7 @@ type Audit struct {
 	Stack  string `json:",omitempty"`
 	// Detail summarizes the change. It has no values of variables, labels, configs or secrets.
 	Detail string `json:",omitempty"`
-	// Share names the share of a full log that the entry counts toward, if that is not the share of Who. It is a hint
-	// of [Level8].
+	// Share names the share of a full log that the entry counts toward, if that is not the share of Who.
 	Share string `json:",omitempty"`
 }
 
@@ -222,7 +221,7 @@ type SignIn struct {
 	// PasswordHash, if set, replaces the account's invitation.
 	PasswordHash string `json:",omitempty"`
 	// FactorUse is set if the manager has checked a second factor. SecondFactor then replaces the account's, so that
-	// the code is spent. They belong to [Level7].
+	// the code is spent.
 	FactorUse    FactorUse     `json:",omitempty"`
 	SecondFactor *SecondFactor `json:",omitempty"`
 	// From, if set, is the ID of the session whose person signs in: a browser's for a one-time code, and the code's

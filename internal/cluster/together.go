@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// These settings give a stack what its services take for granted on one host. They need [Level5]. See ADR 78.
+// These settings give a stack what its services take for granted on one host. See ADR 78.
 const (
 	// LabelTogether makes companions of a stack's services that have the same value: all their tasks run on one node.
 	LabelTogether = "shoal.together"
@@ -82,33 +82,6 @@ func HostFolderOf(m mount.Mount) string {
 
 // IsAnchor reports whether a volume's name is an [AnchorName].
 func IsAnchor(volume string) bool { return strings.Contains(volume, anchorInName) }
-
-// FindTogetherFeature returns the feature of a service that uses one of this file's settings, if it does.
-func FindTogetherFeature(spec *swarm.ServiceSpec) Feature {
-	switch {
-	case spec.Labels[LabelTogether] != "":
-		return Feature{"the label " + LabelTogether, Level5}
-	case HasFixedAddress(&spec.TaskTemplate):
-		return Feature{"a fixed address", Level5}
-	}
-	return findLevel5Feature(&spec.TaskTemplate)
-}
-
-// findLevel5Feature returns the feature of a template that older nodes would ignore or reject, if it has one.
-func findLevel5Feature(t *swarm.TaskSpec) Feature {
-	hasValue := func(option []string) bool { return len(option) > 1 }
-	hasOwner := func(m mount.Mount) bool {
-		return m.TmpfsOptions != nil && slices.ContainsFunc(m.TmpfsOptions.Options, hasValue)
-	}
-
-	switch {
-	case len(Donors(t)) > 0:
-		return Feature{"a namespace of another service", Level5}
-	case t.ContainerSpec != nil && slices.ContainsFunc(t.ContainerSpec.Mounts, hasOwner):
-		return Feature{"the owner of a tmpfs", Level5}
-	}
-	return Feature{}
-}
 
 func validateTogether(s *swarm.ServiceSpec) error {
 	stack, donors := s.Labels[LabelStack], Donors(&s.TaskTemplate)

@@ -44,12 +44,10 @@ type Variables struct {
 	Secrets map[string][]byte `json:",omitempty"`
 	// Undo is set while a revision that has changed variables is rolling out.
 	Undo *VariablesUndo `json:",omitempty"`
-	// Unaccepted is complete only if KnowsAuthors is set, which an older manager's write undoes. Both are hints of
-	// [Level7].
-	Unaccepted   Unaccepted `json:",omitempty"`
-	KnowsAuthors bool       `json:",omitempty"`
-	// KnowsLive means that [UnacceptedVariable.WasLive] has been set, which happens once. It is a hint of [Level8].
-	KnowsLive bool `json:",omitempty"`
+	// Unaccepted lists the variables that no admin has accepted.
+	Unaccepted Unaccepted `json:",omitempty"`
+	// KnowsAuthors is false in a record of 0.5.0, whose Unaccepted package migrate fills in.
+	KnowsAuthors bool `json:",omitempty"`
 }
 
 // VariablesKey returns the key of a [Variables] record.
@@ -125,7 +123,7 @@ type VariablesUndo struct {
 	Number   uint64
 	// Before holds the variables that the revision has replaced or removed.
 	Before []Variable `json:",omitempty"`
-	// Unaccepted is [Variables.Unaccepted] before the revision. It is a hint of [Level7].
+	// Unaccepted is [Variables.Unaccepted] before the revision.
 	Unaccepted Unaccepted `json:",omitempty"`
 }
 
@@ -161,7 +159,7 @@ type VariableUse struct {
 	// --env-file.
 	Committed  []File   `json:",omitempty"`
 	GivenFiles []string `json:",omitempty"`
-	// Images holds the variables that have chosen an image, with those that they refer to. It is a hint of [Level8].
+	// Images holds the variables that have chosen an image, with those that they refer to.
 	Images []ImageVariable `json:",omitempty"`
 	// CommitID is the value of ${SHOAL_COMMIT}, if the files use it.
 	CommitID string `json:",omitempty"`
@@ -172,8 +170,7 @@ type VariableUse struct {
 	// IsPartial means that the deploy named some services, so the others may come from earlier files.
 	IsPartial bool `json:",omitempty"`
 
-	// FilesBy is the author of the files, and of the options above. The swarm sets it, and ignores it in a request. It is
-	// a hint of [Level7].
+	// FilesBy is the author of the files, and of the options above. The swarm sets it, and ignores it in a request.
 	FilesBy *InputAuthor `json:",omitempty"`
 }
 

@@ -46,7 +46,7 @@ func (t *VariableTemplate) size() int {
 	return size
 }
 
-// HasTemplates reports whether a variable of the set has a [Variable.Template], which is of [Level7].
+// HasTemplates reports whether a variable of the set has a [Variable.Template].
 func (s VariableSet) HasTemplates() bool {
 	return slices.ContainsFunc(s.Variables, func(v Variable) bool { return v.Template != nil })
 }

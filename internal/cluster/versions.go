@@ -28,9 +28,9 @@ type Versioned struct {
 	VersionOf string `json:",omitempty"`
 	// UnusedAt is when a superseded version became unused, in swarm time, or zero while it is in use.
 	UnusedAt time.Time `json:"UnusedAt,omitzero"`
-	// Lineage is set on the latest version. It is a hint of [Level4].
+	// Lineage is set on the latest version.
 	Lineage Lineage `json:",omitzero"`
-	// WrittenBy is who has given this version its content, or the admin who has accepted it. It is a hint of [Level7].
+	// WrittenBy is who has given this version its content, or the admin who has accepted it.
 	WrittenBy *InputAuthor `json:",omitempty"`
 }
 

@@ -24,7 +24,7 @@ type Volume struct {
 	Home string
 	// Epoch starts at 1, for whatever the home has under the name, and rises with every completed move.
 	Epoch uint64
-	// Origin is set while the volume is being made as a copy for a preview. It needs [Level5].
+	// Origin is set while the volume is being made as a copy for a preview.
 	Origin VolumeOrigin `json:",omitzero"`
 	// Owners lists the stacks and services whose data this is; see [DataOwner]. An adopted volume has none until a
 	// service takes it.
@@ -42,7 +42,7 @@ type Volume struct {
 	// Lease is set if the home may write only while it holds a lease. It is a new ID each time that begins, and when
 	// ShortLease changes.
 	Lease string `json:",omitempty"`
-	// ShortLease is the length of the lease if that is below [LeaseDuration]. It needs [Level7].
+	// ShortLease is the length of the lease if that is below [LeaseDuration].
 	ShortLease time.Duration `json:",omitempty"`
 	// LostAt is when the home was found down, removed or without the data, in swarm time. It is zero otherwise.
 	LostAt time.Time `json:"LostAt,omitzero"`
@@ -54,27 +54,26 @@ type Volume struct {
 	Stuck string `json:",omitempty"`
 	// Former lists the earlier homes that may still have their data.
 	Former []FormerHome `json:",omitempty"`
-	// Checkpoints lists the checkpoints that nodes should take and keep, oldest first. It needs [Level6].
+	// Checkpoints lists the checkpoints that nodes should take and keep, oldest first.
 	Checkpoints []Checkpoint `json:",omitempty"`
-	// DeletedCheckpoints lists those that were taken out of Checkpoints early, until they would have expired. It is a
-	// hint of [Level8].
+	// DeletedCheckpoints lists those that were taken out of Checkpoints early, until they would have expired.
 	DeletedCheckpoints []DeletedCheckpoint `json:",omitempty"`
 	// HasCheckpointsOff means that `volume update` has set the checkpoints' duration to zero, so there are no default
-	// checkpoints either. It is a hint of [Level7].
+	// checkpoints either.
 	HasCheckpointsOff bool `json:",omitempty"`
 
 	BackupRequests BackupRequests `json:"BackupRequests,omitzero"`
 	// DefaultPlace is the place for all volumes as last applied to Settings. That happens once, so that `volume update`
-	// can override it. It needs [Level5].
+	// can override it.
 	DefaultPlace string `json:",omitempty"`
 	// FormerBackup is where the backups stood when the epoch began; see [Volume.BackupState].
 	FormerBackup BackupState `json:"FormerBackup,omitzero"`
-	// Restored describes the last restore or recovery of the data. It is a hint of [Level6].
+	// Restored describes the last restore or recovery of the data.
 	Restored RestoredData `json:"Restored,omitzero"`
-	// OutdatedBackup counts for as long as it names the latest backup. It is a hint of [Level8].
+	// OutdatedBackup counts for as long as it names the latest backup.
 	OutdatedBackup OutdatedBackup `json:"OutdatedBackup,omitzero"`
 	// HoldsDump means that the volume has a restored dump that a user has yet to load. Scheduled backups wait until the
-	// user asks for a backup, because their hook would overwrite the dump. It is a hint of [Level6].
+	// user asks for a backup, because their hook would overwrite the dump.
 	HoldsDump bool `json:",omitempty"`
 
 	// Reports holds the latest report of each node in [Volume.Nodes], by node ID.
@@ -98,11 +97,11 @@ const (
 	SourceCopy   MoveSource = "copy"   // a recovery, from the copy that the target holds
 	SourceBackup MoveSource = "backup" // a restore, whose target may be the home
 
-	// These two are for a [DataRestore], and need [Level6].
+	// These two are for a [DataRestore].
 	SourceCheckpoint MoveSource = "checkpoint" // one of the target's checkpoints
 	SourceEmpty      MoveSource = "empty"      // no files
 
-	// SourceAside is the data of an earlier epoch, which the target has set aside. It needs [Level7].
+	// SourceAside is the data of an earlier epoch, which the target has set aside.
 	SourceAside MoveSource = "aside"
 )
 
@@ -126,17 +125,17 @@ type VolumeMove struct {
 	// Backup is the source of a restore.
 	Backup BackupRef `json:"Backup,omitzero"`
 	// Checkpoint is the ID for [SourceCheckpoint]. Stack is set if the move is part of that stack's [DataRestore], as it
-	// is for every checkpoint but a start copy. Both need [Level6].
+	// is for every checkpoint but a start copy.
 	Checkpoint string `json:",omitempty"`
 	Stack      string `json:",omitempty"`
 	// AsideEpoch is the epoch for [SourceAside], and AsideMark the mark of its data.
 	AsideEpoch uint64   `json:",omitempty"`
 	AsideMark  DataMark `json:",omitzero"`
 	// EndsLease means that managers refuse the home's lease from the first step on, so that it runs out beside the other
-	// steps. It needs [Level7].
+	// steps.
 	EndsLease bool `json:",omitempty"`
 	// NeedsCheckpoints means that the move fails if it cannot take a labelled checkpoint along. LostCheckpoints counts
-	// those that a completed move has left behind. Both are hints of [Level7].
+	// those that a completed move has left behind.
 	NeedsCheckpoints bool `json:",omitempty"`
 	LostCheckpoints  int  `json:",omitempty"`
 	// Since is when the step began or, in [Volume.LastMove], when the move ended. It is in swarm time.
@@ -159,9 +158,9 @@ type FormerHome struct {
 	Lost bool `json:",omitempty"`
 	// IsUnvisited means that a start copy has replaced the writes of tasks that had no connection. The node may delete
 	// such data after a day, or when there is more of it. Version 0.6.0 also sets it for tasks that have opened a
-	// connection. It is a hint of [Level7].
+	// connection.
 	IsUnvisited bool `json:",omitempty"`
-	// SetAside describes data that was not handed over. It is a hint of [Level8].
+	// SetAside describes data that was not handed over.
 	SetAside SetAsideData `json:"SetAside,omitzero"`
 }
 
@@ -182,7 +181,6 @@ type VolumeReport struct {
 	// External means that the home's volume was created with options, as for NFS, so the data is not the node's.
 	External bool `json:",omitempty"`
 	// Lease is [Volume.Lease] once the home enforces it on every container, and ShortLease is then [Volume.ShortLease].
-	// A home below [Level7] leaves that out, and holds a lease for [LeaseDuration].
 	Lease      string        `json:",omitempty"`
 	ShortLease time.Duration `json:",omitempty"`
 
@@ -193,7 +191,7 @@ type VolumeReport struct {
 	CopyErr   string `json:",omitempty"`
 	DiskFault bool   `json:",omitempty"`
 	// IsObstructed means that a node with a copy cannot take the volume over, because a user's disk is mounted in its
-	// place there, and has other files. It is a hint of [Level8].
+	// place there, and has other files.
 	IsObstructed bool `json:",omitempty"`
 
 	// Move is the ID of the move that Done, Pause and MoveErr refer to.

@@ -14,7 +14,6 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/lib/cron"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
@@ -40,11 +39,9 @@ const (
 	defaultFreeze       = 2 * time.Second
 	// maxFreeze lets a disk of 100 MB/s read a database of about 10 GB.
 	maxFreeze = 2 * time.Minute
-	// maxLeasedFreeze is well within [LeaseDuration], because a lease is not renewed during a freeze. Below [Level6],
-	// it is the limit for all volumes.
+	// maxLeasedFreeze is well within [LeaseDuration], because a lease is not renewed during a freeze.
 	maxLeasedFreeze = 20 * time.Second
-	// minRecoverAfter leaves a lease the time to outlast the election of a leader. Below [Level7], the least is
-	// [LeaseDuration].
+	// minRecoverAfter leaves a lease the time to outlast the election of a leader.
 	minRecoverAfter = 10 * time.Second
 	// maxVolumeInterval keeps sums and multiples of the settings from overflowing.
 	maxVolumeInterval = 365 * 24 * time.Hour
@@ -164,51 +161,6 @@ func (s *VolumeSettings) Apply(labels map[string]string) error {
 	return nil
 }
 
-// hasLongFreeze reports whether a mount of the spec has a freeze that managers below [Level6] refuse. They would apply
-// none of that volume's settings.
-func hasLongFreeze(spec *swarm.ServiceSpec) bool {
-	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-		freeze, err := timespec.Duration(strings.TrimSpace(SettingLabels(m)[LabelFreeze]))
-		if err == nil && freeze > maxLeasedFreeze {
-			return true
-		}
-	}
-	return false
-}
-
-// ShortLeaseFeature is the feature of settings with a [VolumeSettings.ShortLease].
-var ShortLeaseFeature = Feature{LabelRecoverAfter + " below " + LeaseDuration.String(), Level7}
-
-// FindShortLeaseFeature returns [ShortLeaseFeature] if a mount of the spec asks for it.
-func FindShortLeaseFeature(spec *swarm.ServiceSpec) Feature {
-	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-		after, err := timespec.Duration(strings.TrimSpace(SettingLabels(m)[LabelRecoverAfter]))
-		if err == nil && (VolumeSettings{RecoverAfter: after}).ShortLease() > 0 {
-			return ShortLeaseFeature
-		}
-	}
-	return Feature{}
-}
-
-// hasNewSpelling reports whether a mount of the spec has a time that managers below [Level4] cannot read. They
-// would apply none of that volume's settings.
-func hasNewSpelling(spec *swarm.ServiceSpec) bool {
-	for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-		labels := SettingLabels(m)
-		for _, key := range []string{LabelEvery, LabelFreeze, LabelRecoverAfter} {
-			value := strings.TrimSpace(labels[key])
-			if timespec.Plain(value) != value || strings.EqualFold(value, "never") {
-				return true
-			}
-		}
-
-		if words := strings.Fields(labels[LabelBackup]); len(words) > 1 && !cron.IsPlain(strings.Join(words[1:], " ")) {
-			return true
-		}
-	}
-	return false
-}
-
 // SettingLabels returns the labels of a mount's volume that are [VolumeSettings].
 func SettingLabels(m mount.Mount) map[string]string {
 	if m.VolumeOptions == nil {
@@ -272,7 +224,7 @@ func withoutSettings(options *mount.VolumeOptions) *mount.VolumeOptions {
 
 // FollowsData reports whether the service's tasks go where their data is. sw may be nil.
 func (s *Service) FollowsData(sw *Swarm) bool {
-	if sw == nil || sw.FeatureLevel() < Level3 || s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
+	if sw == nil || s.Spec.Mode.Global != nil || s.Spec.Mode.GlobalJob != nil {
 		return false
 	}
 
@@ -296,4 +248,11 @@ func DataOwner(spec *swarm.ServiceSpec) string {
 		return StackOwner(stack)
 	}
 	return "service " + spec.Name
+}
+
+// HasWritableData reports whether the template mounts a volume or a host's folder that its tasks can write to.
+func HasWritableData(t *swarm.TaskSpec) bool {
+	return t.ContainerSpec != nil && slices.ContainsFunc(t.ContainerSpec.Mounts, func(m mount.Mount) bool {
+		return !m.ReadOnly && m.Type != mount.TypeTmpfs && m.Type != mount.TypeImage
+	})
 }

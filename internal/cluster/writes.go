@@ -11,8 +11,7 @@ type Writes struct {
 	// Volumes holds the sources, as the task's spec has them, of the mounts in which something has changed. It also has
 	// those that the node could not scan.
 	Volumes []string `json:",omitempty"`
-	// Appended holds those of Volumes in which the node has proved that nothing but text was appended. It is a hint of
-	// [Level8].
+	// Appended holds those of Volumes in which the node has proved that nothing but text was appended.
 	Appended []string `json:",omitempty"`
 	// Files holds the paths in the container of some changed files.
 	Files []string `json:",omitempty"`
@@ -26,7 +25,7 @@ type Writes struct {
 	// HasConnected means that the container has opened a TCP connection or has a Unix socket in a mount, over which it
 	// may have fetched work. Version 0.6.0 does not look for the latter.
 	HasConnected bool `json:",omitempty"`
-	// HasNotConnected means that the opposite is known. Neither is set if the node cannot tell. It is a hint of [Level8].
+	// HasNotConnected means that the opposite is known. Neither is set if the node cannot tell.
 	HasNotConnected bool `json:",omitempty"`
 	// HasExited means that its program has ended without being stopped by Shoal.
 	HasExited bool `json:",omitempty"`

@@ -85,9 +85,7 @@ func (all *OperatorInputs) findRefusedChanges(r StackRequest, variables cluster.
 			all.Add(files)
 		}
 		for _, v := range variables {
-			if !r.wasHarmlessAtUpgrade(v, change) {
-				all.Add(newVariableInput(r.After.Variables(r.Stack, false), v, effect))
-			}
+			all.Add(newVariableInput(r.After.Variables(r.Stack, false), v, effect))
 		}
 	}
 
@@ -109,22 +107,11 @@ func (all *OperatorInputs) findRefusedChanges(r StackRequest, variables cluster.
 // reading it is not held up by that value.
 func (r StackRequest) listVariables() cluster.Unaccepted {
 	before, after := r.Before.Variables(r.Stack, false), r.After.Variables(r.Stack, false)
-	return slices.DeleteFunc(slices.Clone(ListUnaccepted(r.After, after)), func(v cluster.UnacceptedVariable) bool {
+	return slices.DeleteFunc(slices.Clone(after.Unaccepted), func(v cluster.UnacceptedVariable) bool {
 		was, _ := before.Find(v.VariableID)
 		is, _ := after.Find(v.VariableID)
 		return !r.ReadsVariables && was.ChangedIn != is.ChangedIn
 	})
-}
-
-// wasHarmlessAtUpgrade reports whether a variable has been live since version 0.6, which would not have asked about it
-// for this change: the request reads no variable, or an admin's files had the value beside that admin-only service.
-func (r StackRequest) wasHarmlessAtUpgrade(v cluster.UnacceptedVariable, change store.Event) bool {
-	if !r.ReadsVariables {
-		return v.WasLive
-	}
-
-	old, isService := change.Old.(*cluster.Service)
-	return v.WasInAdminsFiles && isService && roles.CheckConfined(r.Before, &old.Spec) != nil
 }
 
 // describeRefusedChange returns why a change requires the admin role. The refusal of an operator names only a service's
@@ -175,7 +162,7 @@ func newVariableInput(record *cluster.Variables, v cluster.UnacceptedVariable, e
 		Effect:  effect,
 		Advice:  advice,
 		Accept: func(tx *store.Tx, _ *cluster.InputAuthor) {
-			accepted := WithAuthors(tx.Snapshot, tx.Variables(record.Stack, record.ForPreviews))
+			accepted := cluster.ShallowCopy(tx.Variables(record.Stack, record.ForPreviews))
 			accepted.Unaccepted = accepted.Unaccepted.Without(v.VariableID)
 			tx.Write(store.PutSpec(accepted))
 		},
@@ -184,7 +171,7 @@ func newVariableInput(record *cluster.Variables, v cluster.UnacceptedVariable, e
 
 // ListVariableInputs returns all unaccepted variables of a record.
 func ListVariableInputs(snap *store.Snapshot, record *cluster.Variables) (all OperatorInputs) {
-	for _, v := range ListUnaccepted(snap, record) {
+	for _, v := range record.Unaccepted {
 		all = append(all, newVariableInput(record, v, ""))
 	}
 	return all
@@ -305,9 +292,8 @@ func (c *Control) RestrictsBuild(stack string, number *uint64) bool {
 
 func restrictsBuild(snap *store.Snapshot, stack string, number *uint64) bool {
 	record := snap.VariablesForDeploy(stack)
-	isNew := func(v cluster.UnacceptedVariable) bool { return !v.WasLive }
 	hasChanged := number != nil && *number != record.Number
-	return slices.ContainsFunc(ListUnaccepted(snap, record), isNew) || (hasChanged && HasOperators(snap, stack))
+	return len(record.Unaccepted) > 0 || (hasChanged && HasOperators(snap, stack))
 }
 
 // findBuildInputs returns the operators' inputs that may be in an image which an admin has just built, or nil.
@@ -316,10 +302,8 @@ func (m *Manager) findBuildInputs(snap *store.Snapshot, req shoalapi.AddImage) *
 
 	var inputs OperatorInputs
 	var names []string
-	for _, v := range ListUnaccepted(snap, record) {
-		if !v.WasInAdminsFiles { // as in wasHarmlessAtUpgrade
-			inputs, names = append(inputs, newVariableInput(record, v, "")), append(names, "variable "+v.String())
-		}
+	for _, v := range record.Unaccepted {
+		inputs, names = append(inputs, newVariableInput(record, v, "")), append(names, "variable "+v.String())
 	}
 
 	// A FROM can name any tag, and only operators of the stack can move one in its repositories.

@@ -12,7 +12,6 @@ func TestAnAdminsBuildRemembersOperatorsInputs(t *testing.T) {
 	const changed = "variables that may have changed meanwhile"
 	current := new(uint64(7))
 	base := cluster.Unaccepted{{VariableID: cluster.VariableID{File: cluster.DotEnv, Name: "BASE"}, By: "anna"}}
-	live := cluster.Unaccepted{{VariableID: base[0].VariableID, WasLive: true, WasInAdminsFiles: true}}
 	for name, tt := range map[string]struct {
 		unaccepted   cluster.Unaccepted
 		tag          string
@@ -22,21 +21,14 @@ func TestAnAdminsBuildRemembersOperatorsInputs(t *testing.T) {
 	}{
 		"no input":                   {read: current},
 		"a variable":                 {unaccepted: base, read: current, want: "variable BASE", isRestricted: true},
-		"a variable from before 0.7": {unaccepted: live, read: current},
 		"a removal during the build": {read: new(uint64(6)), want: changed, isRestricted: true},
-		"a client of 0.6":            {want: changed},
+		"no number":                  {want: changed},
 		"a pushed tag":               {tag: tag, read: current, want: "image " + tag},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newImageSwarm(t)
-			w.finishUpgrade()
-			for n := range store.List[*cluster.Node](w.store.Snapshot()) {
-				n = n.Clone().(*cluster.Node)
-				n.Level = cluster.Level8
-				w.put(store.PutBoth(n))
-			}
 
-			record := &cluster.Variables{Stack: "shop", Unaccepted: tt.unaccepted, KnowsAuthors: true, KnowsLive: true}
+			record := &cluster.Variables{Stack: "shop", Unaccepted: tt.unaccepted, KnowsAuthors: true}
 			record.Number = 7
 			w.put(store.Create(record))
 			w.put(store.Create(&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:shop"}}))

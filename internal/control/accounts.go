@@ -30,7 +30,7 @@ func (c *Control) CreateUser(ctx context.Context, r cluster.AccountRequest) erro
 			return errdefs.ErrAlreadyExists.WithMessage(fmt.Sprintf(
 				"user %s exists already: for a new link, run 'shoal console user reset %[1]s'", a.ID))
 		}
-		if err := setGrants(tx, a, r.Roles); err != nil {
+		if err := setGrants(a, r.Roles); err != nil {
 			return err
 		}
 		return c.invite(ctx, tx, a, r.Invitation)
@@ -60,7 +60,7 @@ func (c *Control) GrantRoles(ctx context.Context, r cluster.AccountRequest) erro
 			return errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
 				"user %s not found: run 'shoal console user create', or name group:GROUP or mail:ADDRESS", a.ID))
 		}
-		if err := setGrants(tx, a, r.Roles); err != nil {
+		if err := setGrants(a, r.Roles); err != nil {
 			return err
 		}
 		if a.Version.Index == 0 || (r.CI != nil && !r.CI.Equal(a.CI)) {
@@ -118,11 +118,7 @@ func (c *Control) ReportRevocation(ctx context.Context, name string, change func
 // setCreator records that the person in ctx makes the account's token, invitation or grant.
 func setCreator(ctx context.Context, tx *store.Tx, a *cluster.Account) (err error) {
 	who, _ := roles.PersonFrom(ctx)
-	a.CreatedBy = ""
-	if tx.ManagersSupport(cluster.Level4) {
-		a.CreatedBy = who.Name
-	}
-
+	a.CreatedBy = who.Name
 	a.CreatorAccount, err = holdings.CreatorAccount(tx.Snapshot, who)
 	return err
 }
@@ -135,10 +131,6 @@ func (c *Control) editAccount(ctx context.Context, name string, edit func(*store
 	}
 
 	return c.Write(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level3, teamFeature); err != nil {
-			return err
-		}
-
 		old, ok := store.Get[*cluster.Account](tx.Snapshot, id)
 		if !ok && tx.Count(cluster.KindAccount) >= maxAccounts {
 			return invalidArgument("there are %d accounts, which is the limit: grant roles to groups", maxAccounts)
@@ -148,16 +140,10 @@ func (c *Control) editAccount(ctx context.Context, name string, edit func(*store
 	})
 }
 
-func setGrants(tx *store.Tx, a *cluster.Account, texts []string) (err error) {
+func setGrants(a *cluster.Account, texts []string) (err error) {
 	a.Grants, err = cluster.ParseGrants(texts...)
 	if err == nil && len(a.Grants) == 0 {
 		return invalidArgument("%s needs a role: viewer, operator or admin; for one stack, operator:STACK", a.ID)
-	}
-	if slices.ContainsFunc(a.Grants, func(g cluster.Grant) bool { return g.Role() == cluster.RoleVisitor }) {
-		return tx.RequireLevel(cluster.Level7, "the role visitor") // an older manager would show it the nodes
-	}
-	if slices.ContainsFunc(a.Grants, func(g cluster.Grant) bool { return g.Role() == cluster.RolePreviewer }) {
-		return tx.RequireLevel(cluster.Level5, "the role previewer")
 	}
 	return err
 }

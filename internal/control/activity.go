@@ -64,9 +64,6 @@ func (c *Control) Activity(ctx context.Context, q cluster.AuditQuery) ([]*cluste
 	if err != nil {
 		return nil, err
 	}
-	if !snap.HasLevel(cluster.Level3) {
-		return nil, invalidArgument("the audit log is off until you run 'shoal swarm finish-upgrade'")
-	}
 
 	reader, _ := roles.PersonFrom(ctx)
 	return visible.Public(visible.For(reader), audit.List(snap, reader, q)), nil

@@ -10,9 +10,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/controltest"
-	"shoal.dev/shoal/internal/control/roles"
 )
 
 func (w *twoStacks) wantActivity(reader context.Context, q cluster.AuditQuery, oldestFirst ...string) {
@@ -54,19 +51,4 @@ func TestActivityNamesEachChangeButNoValues(t *testing.T) {
 	page, _ := w.Activity(w.root, cluster.AuditQuery{Who: "Anna", Limit: 5})
 	rest := cluster.AuditQuery{Who: "anna", Before: page[4].ID}
 	w.wantActivity(w.root, rest, "anna create service shop_web image hello:1")
-}
-
-func TestActivityWaitsForTheEndOfAnUpgrade(t *testing.T) {
-	c, s := controltest.New(t, fakeRegistry{})
-	ctx := roles.WithPerson(t.Context(), roles.Admin("root", "socket"))
-	if _, err := c.CreateService(ctx, spec("web", 1), control.UpdateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-
-	if snap := s.Snapshot(); snap.HasLevel(cluster.Level2) || snap.Count(cluster.KindAudit) > 0 {
-		t.Error("the change closed the way back to an older version")
-	}
-	if _, err := c.Activity(ctx, cluster.AuditQuery{}); !strings.Contains(fmt.Sprint(err), "finish-upgrade") {
-		t.Errorf("got %v", err)
-	}
 }

@@ -74,7 +74,7 @@ func (c *Control) AlertRules(ctx context.Context) (rules []cluster.AlertRuleStat
 // CreateAlertRule adds a rule and returns its ID, which is its name.
 func (c *Control) CreateAlertRule(ctx context.Context, spec cluster.AlertRuleSpec) (string, error) {
 	spec.Level = cmp.Or(spec.Level, cluster.AlertWarning)
-	return spec.Name, c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return spec.Name, c.Write(ctx, func(tx *store.Tx) error {
 		if _, ok := alertrules.Find(tx.Snapshot, spec.Name); ok {
 			return errdefs.ErrAlreadyExists.WithMessage(
 				"rule " + spec.Name + " already exists: change it with 'shoal alert rule update'")
@@ -88,7 +88,7 @@ func (c *Control) CreateAlertRule(ctx context.Context, spec cluster.AlertRuleSpe
 
 // UpdateAlertRule replaces the settings of a rule, which may be built in. An empty level keeps the current one.
 func (c *Control) UpdateAlertRule(ctx context.Context, name string, spec cluster.AlertRuleSpec) error {
-	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		old, ok := alertrules.Find(tx.Snapshot, name)
 		if !ok {
 			return notFound("rule", name)
@@ -110,11 +110,6 @@ func putAlertRule(tx *store.Tx, spec cluster.AlertRuleSpec) error {
 	if err := alertrules.CheckCondition(spec); err != nil {
 		return invalidArgument("%s", err)
 	}
-	if alertrules.NeedsRequests(spec) { // an older leader would skip the rule
-		if err := tx.RequireLevel(cluster.Level4, "a rule on requests"); err != nil {
-			return err
-		}
-	}
 
 	if old, ok := store.Get[*cluster.AlertRule](tx.Snapshot, spec.Name); ok {
 		tx.Write(store.PutSpec(&cluster.AlertRule{Meta: old.Meta, Spec: spec}))
@@ -126,7 +121,7 @@ func putAlertRule(tx *store.Tx, spec cluster.AlertRuleSpec) error {
 
 // RemoveAlertRule removes a user's rule, or resets a built-in one to its defaults.
 func (c *Control) RemoveAlertRule(ctx context.Context, name string) error {
-	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if r, ok := store.Get[*cluster.AlertRule](tx.Snapshot, name); ok {
 			tx.Write(store.Delete(r))
 			return nil
@@ -168,7 +163,7 @@ func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (
 	}
 
 	id := once.RecordID(ctx)
-	return id, c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return id, c.Write(ctx, func(tx *store.Tx) error {
 		s := &cluster.Silence{ID: id, Spec: spec, Until: m.Store.Now().Add(spec.For)}
 		if err := checkCreation(ctx, tx.Snapshot, s); err != nil {
 			return err
@@ -183,7 +178,6 @@ func (c *Control) CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (
 			return err
 		}
 
-		s.HeedsCase = s.HeedsCase && tx.ManagersSupport(cluster.Level5)
 		tx.Write(store.Create(s))
 		return nil
 	})
@@ -233,7 +227,7 @@ func warnOfAlertNames(snap *store.Snapshot, names cluster.SilenceSpec) string {
 
 // RemoveSilence ends a silence early.
 func (c *Control) RemoveSilence(ctx context.Context, ref string) error {
-	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		s, err := findVisible(ctx, tx.Snapshot, "silence", ref, (*cluster.Silence).Key)
 		if err != nil {
 			return err
@@ -241,25 +235,6 @@ func (c *Control) RemoveSilence(ctx context.Context, ref string) error {
 
 		tx.Write(store.Delete(s))
 		return nil
-	})
-}
-
-// writeAlertSettings runs a transaction that also raises the swarm's feature level to that of alerts, if necessary.
-func (c *Control) writeAlertSettings(ctx context.Context, write func(*store.Tx) error) error {
-	return c.writeAtLevel(ctx, cluster.Level3, "alerting", write)
-}
-
-func (c *Control) writeAtLevel(ctx context.Context, level int, feature string, write func(*store.Tx) error) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
-		if err := write(tx); err != nil {
-			return err
-		}
-		return tx.RequireLevel(level, feature)
 	})
 }
 

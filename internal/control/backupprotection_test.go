@@ -19,7 +19,7 @@ func TestWhichUpdatesForgetALostProtection(t *testing.T) {
 		"address":    {cluster.BackupPlaceRequest{BackupPlaceSpec: moved}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, s := newEdgeControl(t, cluster.Level)
+			c, s := newEdgeControl(t)
 			lost := []cluster.BackupProtection{{Kind: cluster.ProtectionVersioning, Lapse: "it is suspended"}}
 			writeChanges(t, s, store.Create(&cluster.BackupPlace{Spec: spec, Protections: lost}))
 

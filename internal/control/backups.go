@@ -164,13 +164,7 @@ func writeBackupPlace(
 	}
 
 	tx.Write(write(p))
-	if p.Spec.UsesREST() {
-		return p, tx.RequireLevel(cluster.Level6, "a backup repository on a REST server")
-	}
-	if p.Cover != (cluster.BackupCover{}) || p.Generation != 0 || req.TakeBack {
-		return p, tx.RequireLevel(cluster.Level5, "a backup repository for the whole swarm")
-	}
-	return p, tx.RequireLevel(cluster.Level3, "a backup repository")
+	return p, nil
 }
 
 // requestMissedBackups asks for the backups that a key rotation could not make, because their repository was missing.
@@ -183,12 +177,11 @@ func requestMissedBackups(tx *store.Tx, place string) {
 	}
 }
 
-// draftBackupPlace returns a copy of the place's record, or a new one. That keeps the swarm's records, unless it would
-// end an upgrade's way back.
+// draftBackupPlace returns a copy of the place's record, or a new one. A new place keeps the cluster state.
 func draftBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest, create bool) (*cluster.BackupPlace, error) {
 	if create {
 		p := &cluster.BackupPlace{Password: req.Password}
-		p.Cover.Records = tx.HasLevel(cluster.Level5) || tx.MayTakeLevel(cluster.Level5)
+		p.Cover.Records = true
 		return p, checkNewBackupPlace(tx, req)
 	}
 
@@ -357,7 +350,7 @@ func requestBackup(tx *store.Tx, stored *cluster.Volume, withTest bool) {
 }
 
 func checkCanBackUp(snap *store.Snapshot, v *cluster.Volume) error {
-	switch home, _ := store.Get[*cluster.Node](snap, v.Home); {
+	switch {
 	case snap.Swarm().IsDrill():
 		return errors.New("gets no backups in a drill")
 	case v.Settings.Backup.Place == "":
@@ -367,8 +360,6 @@ func checkCanBackUp(snap *store.Snapshot, v *cluster.Volume) error {
 		return errors.New(homes.DescribeLoss(snap, v))
 	case v.Moving != nil:
 		return errors.New("is being moved or restored: wait for that")
-	case homes.CheckVersion(home) != nil:
-		return fmt.Errorf("gets no backups: %w", homes.CheckVersion(home))
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package control_test
 
 import (
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
@@ -132,45 +131,6 @@ func TestAnAdoptedVolumeKeepsItsBackups(t *testing.T) {
 		}
 		if v, _ := s.Snapshot().VolumeAt(node, "files"); v.Settings.Backup.Place != want {
 			t.Errorf("on %s it is backed up to %q, want %q", node, v.Settings.Backup.Place, want)
-		}
-	}
-}
-
-func TestANewPlaceLeavesAnUpgradeItsWayBack(t *testing.T) {
-	c, s := newVolumeControl(t)
-	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		sw := cluster.ShallowCopy(tx.Swarm())
-		sw.Level, sw.FounderLevel = cluster.Level4, cluster.Level4
-		tx.Write(store.PutBoth(sw))
-		for n := range store.List[*cluster.Node](s.Snapshot()) {
-			upgraded := cluster.ShallowCopy(n)
-			upgraded.Level = cluster.Level
-			tx.Write(store.PutState(upgraded))
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	opens := func(cluster.BackupAccess, bool) (none cluster.BackupPlaceResult, _ error) { return none, nil }
-	for _, step := range []struct {
-		name   string
-		create bool
-		all    *bool
-		want   string
-	}{
-		{"old", true, nil, "4 {false false {0 0 0 0 0}}"},
-		{"old", false, new(true), "5 {true true {0 7 4 12 0}}"},
-		{"old", false, nil, "5 {true true {0 7 4 12 0}}"},
-		{"new", true, new(true), "--all=false old"},
-		{"new", true, nil, "5 {true false {0 7 4 12 0}}"},
-	} {
-		req := cluster.BackupPlaceRequest{Password: "x", All: step.all}
-		req.Name = step.name
-		result, err := c.PutBackupPlace(t.Context(), req, step.create, opens)
-		if got := fmt.Sprint(s.Snapshot().Swarm().Level, result.Cover, err); !strings.Contains(got, step.want) {
-			t.Errorf("place %s: got %s, want %s", step.name, got, step.want)
 		}
 	}
 }

@@ -25,10 +25,6 @@ var (
 // deriveSession creates a session for the person of another: a one-time code from a browser's session, or a bearer in
 // place of a code.
 func deriveSession(tx *store.Tx, r cluster.SignIn, now time.Time) error {
-	if err := tx.RequireLevel(cluster.Level4, "signing in from the command line"); err != nil {
-		return err
-	}
-
 	parent, ok := store.Get[*cluster.Session](tx.Snapshot, r.From)
 	if !ok || parent.Bearer || parent.Code == r.Session.Code || !now.Before(parent.EndsAt) {
 		return errSpentCode
@@ -112,9 +108,6 @@ func setTrust(tx *store.Tx, a *cluster.Account, trust *cluster.CITrust) error {
 	}
 
 	if err := trust.Validate(); err != nil {
-		return err
-	}
-	if err := tx.RequireLevel(trust.Feature().Level, trust.Feature().Name); err != nil {
 		return err
 	}
 

@@ -57,8 +57,7 @@ func (c *Control) Builders(ctx context.Context, stack string, constraints []stri
 	for _, platform := range listPlatforms(nodes) {
 		builders := []shoalapi.Builder{}
 		for _, n := range m.chooseBuilders(ctx, snap, stack, platform) {
-			isRecent := n.FeatureLevel() >= cluster.Level5
-			builders = append(builders, shoalapi.Builder{ID: n.ID, Name: builderName(n), TakesContexts: isRecent})
+			builders = append(builders, shoalapi.Builder{ID: n.ID, Name: builderName(n)})
 		}
 		out.Nodes[platform] = builders
 	}
@@ -127,9 +126,6 @@ func checkBuilder(p *cluster.PolicySpec, n *cluster.Node) error {
 	case !p.AllowsNode(n):
 		return refusal("policy %s allows no build on node %s: use a node that meets %s",
 			p.Stacks, builderName(n), strings.Join(p.Constraints, ", "))
-	case n.FeatureLevel() < cluster.Level5:
-		return refusal("a build under policy %s needs a newer version of Shoal on %s: run 'shoal upgrade'",
-			p.Stacks, builderName(n))
 	}
 	return nil
 }
@@ -146,7 +142,7 @@ func (m *Manager) chooseBuilders(ctx context.Context, snap *store.Snapshot, stac
 		return builders
 	}
 
-	canBegin := func(n *cluster.Node) bool { return n.FeatureLevel() >= cluster.Level4 && n.DiskFull == 0 }
+	canBegin := func(n *cluster.Node) bool { return n.DiskFull == 0 }
 	return keepUnlessNone(builders, canBegin)[:1]
 }
 

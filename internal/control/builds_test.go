@@ -70,8 +70,8 @@ func TestAnOperatorBuildsOnTheChosenNodeAlone(t *testing.T) {
 
 	describe("node1id", func(*cluster.Node) {})
 	describe("node2id", func(*cluster.Node) {})
-	wantBuilders(w.root, "[{node2id node2 false} {node1id node1 false}]")
-	wantBuilders(w.anna, "[{node2id node2 false}]")
+	wantBuilders(w.root, "[{node2id node2} {node1id node1}]")
+	wantBuilders(w.anna, "[{node2id node2}]")
 	w.want(errorOf(w.Builders(w.anna, "bank", nil)), "operator:bank")
 
 	w.want(w.AllowBuilder(w.anna, "node1id", "shop", "web"), "not the builder that the manager has chosen")
@@ -88,7 +88,7 @@ func TestAnOperatorBuildsOnTheChosenNodeAlone(t *testing.T) {
 	}
 
 	describe("node2id", func(n *cluster.Node) { n.DiskFull = 95 })
-	wantBuilders(w.anna, "[{node1id node1 false}]")
+	wantBuilders(w.anna, "[{node1id node1}]")
 
 	// Among equals, the node with the stack's cache.
 	describe("node2id", func(n *cluster.Node) { n.DiskFull = 0 })
@@ -97,7 +97,7 @@ func TestAnOperatorBuildsOnTheChosenNodeAlone(t *testing.T) {
 	third.ID, third.Description.Hostname = "node3id", "node3"
 	w.put(store.Create(third))
 	w.put(store.Create(&cluster.Image{ID: "sha256:1", Stack: "shop", Builder: "node3id"}))
-	wantBuilders(w.anna, "[{node3id node3 false}]")
+	wantBuilders(w.anna, "[{node3id node3}]")
 }
 
 // makeFor puts an image on node1 that was built for these stacks, and returns the request that adds it to the first.
@@ -114,7 +114,6 @@ func (w *imageSwarm) makeFor(content string, stacks ...string) shoalapi.AddImage
 
 func TestAnOperatorAddsOnlyWhatTheStackHasMade(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	own, banks := w.makeFor("own", "shop"), w.makeFor("bank's", "bank")
 
 	for _, name := range []string{"nginx", "shop/web:1", "swarm.alt/bank/web", "swarm.alt/shop", "swarm.alt/shop2/a"} {
@@ -150,7 +149,6 @@ func TestAnOperatorAddsOnlyWhatTheStackHasMade(t *testing.T) {
 
 func TestAnImageOfTwoStacksTellsAnOperatorNothingOfTheOther(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	banks, shops := w.makeFor("same", "bank", "shop"), w.makeFor("same", "shop", "bank")
 	banks.Source, shops.Source = "bank's source", "next"
 	w.want(errorOf(w.AddImage(w.root, banks)), "")
@@ -183,7 +181,6 @@ func TestAnImageOfTwoStacksTellsAnOperatorNothingOfTheOther(t *testing.T) {
 
 func TestARefusalDoesNotTellTheDigestOfAnotherStacksTag(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	banks := w.makeFor("bank's", "bank")
 	banks.Names = []string{"swarm.alt/bank/web:1"}
 	w.want(errorOf(w.AddImage(w.root, banks)), "")

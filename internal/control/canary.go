@@ -14,23 +14,6 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// requireCanaryLevel must precede the write of a service. An older manager would replace all its tasks at once. A label
-// that such a manager has stored asks for nothing until an update changes the tasks. old may be nil.
-func requireCanaryLevel(tx *store.Tx, s, old *cluster.Service) error {
-	if !cluster.WantsCanaries(&s.Spec) || hasUpdateState(s, swarm.UpdateStateRollbackStarted) {
-		return nil
-	}
-
-	if old != nil && cluster.WantsCanaries(&old.Spec) {
-		spec := s.Spec
-		spec.TaskTemplate = keepTemplate(old.Spec.TaskTemplate, spec.TaskTemplate)
-		if cluster.SameTasks(&old.Spec, &spec) {
-			return nil
-		}
-	}
-	return tx.RequireLevel(cluster.Level4, "the label "+cluster.LabelCanary)
-}
-
 // canaryWarnings tells why an update of a service that had or has canaries goes on without them. old may be nil.
 func canaryWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 	switch {

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -376,40 +375,6 @@ func TestAFollowedTagWaitsForItsCanaries(t *testing.T) {
 	r.judge(verdict.Standing{Failure: "worse"})
 	follow(r, "b")
 	r.want("web.1=1@" + digest("a"))
-}
-
-func TestCanariesNeedEveryManagerToKnowThem(t *testing.T) {
-	r := newReleases(t)
-	r.deploy("web", 1)
-	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) { n.Level = cluster.Level3 })
-	update := func(change func(*swarm.ServiceSpec)) error {
-		s := r.service("web").Clone().(*cluster.Service)
-		change(&s.Spec)
-		_, err := r.control.UpdateService(r.Context(), "web", s.Version.Index, s.Spec, control.UpdateOptions{})
-		return err
-	}
-	ask := func(s *swarm.ServiceSpec) { s.Labels = map[string]string{cluster.LabelCanary: "1"} }
-	newImage := func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "v:2" }
-
-	if err := update(ask); !errdefs.IsFailedPrecondition(err) {
-		t.Errorf("adding the label: got %v, want a refusal", err)
-	}
-
-	plantest.Change(r.Swarm, r.service("web").ID, func(s *cluster.Service) { ask(&s.Spec) }) // as an older leader does
-	if err := update(two); err != nil {
-		t.Errorf("scaling: %v", err)
-	}
-	if err := update(newImage); err == nil || !strings.Contains(err.Error(), "shoal.canary needs a newer version") {
-		t.Errorf("a new image: got %v, want a refusal", err)
-	}
-
-	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) { n.Level = cluster.Level })
-	if err := update(newImage); err != nil || !r.service("web").AwaitsPromotion() {
-		t.Errorf("after the upgrade: got %v and %+v, want canaries", err, r.service("web").Canary)
-	}
-	if !r.Store.Snapshot().HasLevel(cluster.Level4) {
-		t.Error("the swarm's level has not risen")
-	}
 }
 
 func TestARotationStartsTheTrialAgain(t *testing.T) {

@@ -3,7 +3,6 @@ package control
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -17,11 +16,8 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/edge/owncert"
 	"shoal.dev/shoal/internal/edge/routes"
-	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/link/pki"
 )
-
-const teamFeature = "a team's console"
 
 // Team describes the team's console as far as the records show it.
 func (c *Control) Team(ctx context.Context) (*cluster.Team, error) {
@@ -93,9 +89,6 @@ func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) er
 		if err := cluster.SettleSources(&spec.From, settings.Spec.From); err != nil {
 			return err
 		}
-		if err := requireConsoleLevel(tx, spec); err != nil {
-			return err
-		}
 		if err := cmp.Or(checkConsoleHost(tx.Snapshot, spec), checkConsoleSecrets(tx, spec)); err != nil {
 			return err
 		}
@@ -110,20 +103,6 @@ func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) er
 		endOutdatedSessions(tx, &settings, spec)
 		return enableConsole(tx, settings, spec)
 	})
-}
-
-// requireConsoleLevel raises the swarm's level to what the settings need.
-func requireConsoleLevel(tx *store.Tx, spec cluster.ConsoleSpec) error {
-	if spec.From != reach.Anyone {
-		return tx.RequireLevel(cluster.Level5, "--from")
-	}
-	if spec.SelfSigned {
-		return tx.RequireLevel(cluster.Level4, "a self-signed console")
-	}
-	if spec.OIDC.Scopes != "" || spec.OIDC.TrustMail {
-		return tx.RequireLevel(cluster.Level4, "choosing an OIDC provider's scopes, or trusting its mail addresses,")
-	}
-	return tx.RequireLevel(cluster.Level3, teamFeature)
 }
 
 // endOutdatedSessions ends the sessions that must not outlive a change from the old settings to spec.
@@ -144,7 +123,7 @@ func enableConsole(tx *store.Tx, old cluster.Console, spec cluster.ConsoleSpec) 
 	settings := old
 	settings.Enabled = true
 	settings.Spec = spec
-	settings.ServesAPI = old.ServesAPI || tx.ManagersSupport(cluster.Level4)
+	settings.ServesAPI = true
 	if spec.SelfSigned && old.CA.Cert == "" {
 		settings.CA, err = pki.NewListenerCA(time.Now()) // clients compare its dates with their own clocks
 	}
@@ -211,8 +190,7 @@ func checkConsoleSecrets(tx *store.Tx, spec cluster.ConsoleSpec) error {
 		return nil
 	}
 
-	pem := tx.ConsoleKeyPair(spec)
-	pair, err := owncert.Load(pem)
+	pair, err := owncert.Load(tx.ConsoleKeyPair(spec))
 	if err == nil {
 		err = pair.Leaf.VerifyHostname(spec.Host)
 	}
@@ -221,9 +199,6 @@ func checkConsoleSecrets(tx *store.Tx, spec cluster.ConsoleSpec) error {
 			spec.CertSecret, spec.Host, err)
 	}
 
-	if _, err := tls.X509KeyPair(pem, pem); err != nil { // as a manager below that level reads it
-		return tx.RequireLevel(cluster.Level4, "a console's certificate that is not plain PEM, with the site's first,")
-	}
 	return nil
 }
 

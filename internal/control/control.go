@@ -64,6 +64,8 @@ type Manager struct {
 	HasVolume func(ctx context.Context, name string) bool
 	// CheckFloating returns an error unless this host could hold a new floating address. It may be nil.
 	CheckFloating func(netip.Addr) error
+	// Migrations is needed only while an upgrade is unfinished.
+	Migrations Migrations
 	// DNS is needed only for requests about zones.
 	DNS DNSPublisher
 	// DescribeImage may be nil: the swarm then takes no image.

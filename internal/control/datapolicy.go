@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/moby/moby/api/types/mount"
 
@@ -16,21 +15,11 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// FinishUpgrade raises the swarm's feature level to this version's, which turns on the features that need no request.
-// Managers cannot be downgraded afterwards.
-func (c *Control) FinishUpgrade(ctx context.Context) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
-	return m.Update(ctx, func(tx *store.Tx) error { return tx.RequireLevel(cluster.Level, "finishing the upgrade") })
-}
-
 // dataFlagLabels are the labels that say, by true or false, how a service's tasks can share their files.
 var dataFlagLabels = []string{cluster.LabelOverlap, cluster.LabelCompatible}
 
 // applyDataPolicy validates what the service says about its volumes, and sets its DefaultData. A new service follows
-// its data if the swarm's level allows; an older one only once its user asks for that or for a volume setting.
+// its data; one that was stored without a default only once its user asks for that or for a volume setting.
 func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 	if err := checkDataLabel(s.Spec.Labels); err != nil {
 		return err
@@ -52,27 +41,14 @@ func applyDataPolicy(tx *store.Tx, s, old *cluster.Service) error {
 	}
 
 	asked := configured || s.Spec.Labels[cluster.LabelData] == cluster.DataFollow
-	if asked {
-		if err := tx.RequireLevel(cluster.Level3, "volume affinity"); err != nil {
-			return err
-		}
-	}
 
-	// In a swarm that was never upgraded, a service may predate the level only because it had no volume.
-	isNew := old == nil || !hasFollowableData(old) && hasFollowableData(s) && isNewSwarm(tx.Snapshot)
-	if isNew && hasFollowableData(s) && tx.MayTakeLevel(cluster.Level3) && s.DataPolicy(tx.Swarm()) == "" {
-		tx.TakeLevel(cluster.Level3)
-	}
+	isNew := old == nil || (!hasFollowableData(old) && hasFollowableData(s))
 
-	if asked || isNew && tx.HasLevel(cluster.Level3) {
+	if asked || isNew {
 		s.DefaultData = cluster.DataFollow // outlasts the label, which the next `stack deploy` may remove
 	}
 
 	return nil
-}
-
-func isNewSwarm(snap *store.Snapshot) bool {
-	return snap.Swarm() != nil && snap.Swarm().FounderLevel >= cluster.Level3
 }
 
 // hasFollowableData reports whether the service has volumes that its tasks could follow.
@@ -86,14 +62,6 @@ func checkDataLabel(labels map[string]string) error {
 			v, cluster.LabelData, cluster.DataFollow, cluster.DataAny)
 	}
 	return nil
-}
-
-// checkSwarmDataLabel validates the swarm's default for [cluster.LabelData].
-func checkSwarmDataLabel(snap *store.Snapshot, labels map[string]string) error {
-	if labels[cluster.LabelData] == cluster.DataFollow && !snap.HasLevel(cluster.Level3) {
-		return refusal("label %s=%s needs shoal swarm finish-upgrade first", cluster.LabelData, cluster.DataFollow)
-	}
-	return checkDataLabel(labels)
 }
 
 // checkVolumeLabels validates the settings on the service's mounts, and reports whether there are any.
@@ -133,12 +101,6 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s, old *cluster.Servi
 	}
 
 	if !s.FollowsData(snap.Swarm()) {
-		if created && len(homes.Unfollowed(snap, s)) > 0 {
-			return []string{fmt.Sprintf("on another node, %s starts without its data (%s); "+
-				"new services stay with their data once all managers are upgraded and you run shoal swarm "+
-				"finish-upgrade",
-				s.Spec.Name, strings.Join(names, ", "))}
-		}
 		if configured, _ := checkVolumeLabels(s); configured {
 			return []string{fmt.Sprintf("service %s is global or has %s=%s, so its volumes get no replicas or backups",
 				s.Spec.Name, cluster.LabelData, cluster.DataAny)}
@@ -148,7 +110,7 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s, old *cluster.Servi
 
 	var warnings []string
 	isNewSingle := created && s.Spec.Mode.Replicated != nil && s.Replicas() == 1
-	isInPlan := cluster.BehaviorOf(s.Spec.Labels).StaysWithData
+	isInPlan := cluster.IsComposeMode(s.Spec.Labels)
 	if isNewSingle && s.Spec.Labels[cluster.LabelData] == "" && !isInPlan {
 		warnings = []string{s.Spec.Name + " " + homes.DescribeStay(snap, s)}
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 )
 
 // WithAllDefaults returns a spec in the form in which [SameSpec] compares it.
@@ -47,32 +46,12 @@ func setAllDefaults(s *swarm.ServiceSpec) {
 }
 
 // showDefaults applies [cluster.WithShownDefaults] to both specs of a service that is about to be sent to a client.
-// An upgraded swarm waits for [cluster.Level4]. Clients send specs back and keep them in revisions, and to an older
-// leader or client these defaults are a change.
-func showDefaults(snap *store.Snapshot, s *swarm.Service) {
-	if !showsDefaults(snap) {
-		return
-	}
-
+func showDefaults(s *swarm.Service) {
 	s.Spec.TaskTemplate = cluster.WithShownDefaults(s.Spec.TaskTemplate)
 	if s.PreviousSpec != nil {
 		previous := *s.PreviousSpec
 		previous.TaskTemplate = cluster.WithShownDefaults(previous.TaskTemplate)
 		s.PreviousSpec = &previous
-	}
-}
-
-func showsDefaults(snap *store.Snapshot) bool {
-	return snap.HasLevel(cluster.Level4) || snap.MayTakeLevel(cluster.Level4)
-}
-
-// showAllDefaults is [setAllDefaults] for a client. While [showDefaults] waits, it leaves out the defaults for which
-// an older leader would restart tasks.
-func showAllDefaults(snap *store.Snapshot, s *swarm.ServiceSpec) {
-	stored := s.TaskTemplate.ContainerSpec
-	setAllDefaults(s)
-	if shown := s.TaskTemplate.ContainerSpec; shown != nil && !showsDefaults(snap) {
-		shown.Mounts, shown.Privileges = stored.Mounts, stored.Privileges
 	}
 }
 
@@ -84,7 +63,7 @@ func showAllDefaults(snap *store.Snapshot, s *swarm.ServiceSpec) {
 func WithStoredDefaults(s swarm.ServiceSpec) swarm.ServiceSpec {
 	s.Mode = modeWithDefaults(s.Mode)
 	for _, u := range []**swarm.UpdateConfig{&s.UpdateConfig, &s.RollbackConfig} {
-		if *u != nil && !cluster.BehaviorOf(s.Labels).RollsBackByDefault {
+		if *u != nil && !cluster.IsComposeMode(s.Labels) {
 			c := **u
 			c.FailureAction = cmp.Or(c.FailureAction, swarm.UpdateFailureActionPause)
 			c.Order = cmp.Or(c.Order, swarm.UpdateOrderStopFirst)

@@ -13,10 +13,8 @@ func TestShownDefaultsDoNotPassForTheUsersOwn(t *testing.T) {
 	for _, config := range []*swarm.UpdateConfig{nil, {Parallelism: 2}} {
 		spec := swarm.ServiceSpec{UpdateConfig: config}
 		spec.Labels = map[string]string{
-			cluster.LabelReading:     "compose",
-			cluster.LabelCorrections: cluster.Corrections,
-			cluster.LabelBehavior:    cluster.BehaviorVersion,
-			"shoal.http":             "shop.example.com:80",
+			cluster.LabelReading: "compose",
+			"shoal.http":         "shop.example.com:80",
 		}
 
 		shown := WithStoredDefaults(spec)

@@ -2,7 +2,6 @@ package control_test
 
 import (
 	"encoding/json"
-	"errors"
 	"strings"
 	"testing"
 
@@ -10,23 +9,14 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 )
 
-// createWithEmptyOptions creates the service web in a swarm that a version of the level founder has made.
-func createWithEmptyOptions(t *testing.T, founder, managers int) (c *control.Control, s *store.Store, id string) {
+// createWithEmptyOptions creates the service web.
+func createWithEmptyOptions(t *testing.T) (c *control.Control, s *store.Store, id string) {
 	t.Helper()
-	c, s = newEdgeControl(t, managers)
-	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		sw := *tx.Swarm()
-		sw.FounderLevel = founder
-		tx.Write(store.PutSpec(&sw))
-		return nil
-	}); err != nil {
-		t.Fatal(err)
-	}
+	c, s = newEdgeControl(t)
 
 	web := spec("web", 1)
 	web.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{}
@@ -36,34 +26,8 @@ func createWithEmptyOptions(t *testing.T, founder, managers int) (c *control.Con
 	return c, s, mustCreate(t, c, web)
 }
 
-func TestNoNewDefaultsAreShownWhileAnOlderManagerMayLead(t *testing.T) {
-	for name, levels := range map[string]struct{ founder, managers int }{
-		"in an upgrade":                 {cluster.Level3, cluster.Level3},
-		"before it is finished":         {cluster.Level3, cluster.Level4},
-		"an old manager in a new swarm": {cluster.Level4, cluster.Level3},
-	} {
-		c, s, id := createWithEmptyOptions(t, levels.founder, levels.managers)
-		stored, _ := s.Snapshot().ServiceByName("web")
-		want := stored.Spec.TaskTemplate
-
-		listed, errList := c.Services(t.Context(), nil, false)
-		plain, errPlain := c.Service(t.Context(), id, false)
-		full, errFull := c.Service(t.Context(), id, true)
-		if err := errors.Join(errList, errPlain, errFull); err != nil {
-			t.Fatal(err)
-		}
-
-		filled := full.Spec.TaskTemplate.ContainerSpec
-		if diff := cmp.Diff(want, listed[0].Spec.TaskTemplate) + cmp.Diff(want, plain.Spec.TaskTemplate) +
-			cmp.Diff(want.ContainerSpec.Mounts, filled.Mounts) +
-			cmp.Diff(want.ContainerSpec.Privileges, filled.Privileges); diff != "" {
-			t.Errorf("%s:\n%s", name, diff)
-		}
-	}
-}
-
 func TestDockersDefaultsAreShownAndChangeNothingWhenSentBack(t *testing.T) {
-	c, s, id := createWithEmptyOptions(t, cluster.Level4, cluster.Level4)
+	c, s, id := createWithEmptyOptions(t)
 	created, _ := s.Snapshot().ServiceByName("web")
 	want, _ := json.Marshal(created.Spec.TaskTemplate)
 	for _, insertDefaults := range []bool{false, true} {

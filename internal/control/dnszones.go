@@ -63,19 +63,6 @@ func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) erro
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level3, "a DNS zone"); err != nil {
-			return err
-		}
-		if spec.Provider == cluster.ProviderCloudflare { // an older leader would take it for route53
-			if err := tx.RequireLevel(cluster.Level4, "provider cloudflare"); err != nil {
-				return err
-			}
-		}
-		if spec.Standby { // an older leader would serve at once
-			if err := tx.RequireLevel(cluster.StandbyFeature.Level, cluster.StandbyFeature.Name); err != nil {
-				return err
-			}
-		}
 		if err := checkZoneSecret(tx.Snapshot, spec); err != nil {
 			return err
 		}

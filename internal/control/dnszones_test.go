@@ -26,7 +26,7 @@ func (fakePublisher) IsProxied(_ context.Context, _ cluster.DNSZoneSpec, name st
 }
 
 func TestANameThatCloudflareCannotServeGetsAWarning(t *testing.T) {
-	c, s := newEdgeControl(t, cluster.Level3)
+	c, s := newEdgeControl(t)
 	barrier := func(context.Context) error { return nil }
 	c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{}})
 	zone := cluster.DNSZoneSpec{Name: "a.test", Provider: "webhook", Server: "http://127.0.0.1:8888"}
@@ -73,54 +73,21 @@ func TestANameThatCloudflareCannotServeGetsAWarning(t *testing.T) {
 }
 
 func TestAZoneIsStoredOnlyIfItCanWork(t *testing.T) {
-	for want, tt := range map[string]struct {
-		level    int
-		checkErr error
-	}{
-		"<nil>":                        {cluster.Level3, nil},
-		"cannot use zone a.test: down": {cluster.Level3, errors.New("down")},
-		"upgrade or demote edge1":      {cluster.Level2, nil},
-	} {
-		c, s := newEdgeControl(t, tt.level)
+	for want, checkErr := range map[string]error{"<nil>": nil, "cannot use zone a.test: down": errors.New("down")} {
+		c, s := newEdgeControl(t)
 		barrier := func(context.Context) error { return nil }
-		c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{err: tt.checkErr}})
+		c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{err: checkErr}})
 
 		err := c.PutDNSZone(t.Context(), cluster.DNSZoneSpec{Name: "A.test.", Provider: "route53"})
-		stored, raised := s.Snapshot().DNSZoneOf("www.a.test") != nil, s.Snapshot().HasLevel(cluster.Level3)
-		if !strings.Contains(fmt.Sprint(err), want) || stored != (err == nil) || raised != stored {
-			t.Errorf("%v, want %s; stored: %v, level raised: %v", err, want, stored, raised)
-		}
-	}
-}
-
-func TestAStandbyNeedsEveryManager(t *testing.T) {
-	for level, isStored := range map[int]bool{cluster.Level6: false, cluster.Level7: true} {
-		c, s := newEdgeControl(t, level)
-		barrier := func(context.Context) error { return nil }
-		c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{}})
-
-		err := c.PutDNSZone(t.Context(), cluster.DNSZoneSpec{Name: "a.test", Provider: "route53", Standby: true})
-		if got := s.Snapshot().DNSZoneOf("a.test") != nil; got != isStored || (err == nil) != isStored {
-			t.Errorf("level %d: got stored=%t and %v, want stored=%t", level, got, err, isStored)
-		}
-	}
-}
-
-func TestAFloatingAddressNeedsEveryManager(t *testing.T) {
-	for level, want := range map[int]int{cluster.Level2: 0, cluster.Level3: 1} {
-		c, s := newEdgeControl(t, level)
-		sw := *s.Snapshot().Swarm()
-		sw.Spec.Labels = map[string]string{"shoal.floating-address": "192.0.2.10"}
-
-		err := c.UpdateSwarm(t.Context(), sw.Version.Index, sw.Spec, control.RotateFlags{})
-		if got := s.Snapshot().Swarm().FloatingAddresses(); len(got) != want || (err == nil) != (want > 0) {
-			t.Errorf("level %d: %v, %v", level, got, err)
+		stored := s.Snapshot().DNSZoneOf("www.a.test") != nil
+		if !strings.Contains(fmt.Sprint(err), want) || stored != (err == nil) {
+			t.Errorf("%v, want %s; stored: %v", err, want, stored)
 		}
 	}
 }
 
 func TestANameThatHidesAHostGetsAWarning(t *testing.T) {
-	c, s := newEdgeControl(t, cluster.Level3)
+	c, s := newEdgeControl(t)
 	barrier := func(context.Context) error { return nil }
 	c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{}})
 	if err := c.PutDNSZone(t.Context(), cluster.DNSZoneSpec{Name: "a.test", Provider: "route53"}); err != nil {

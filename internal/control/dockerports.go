@@ -89,7 +89,7 @@ func (m *Manager) listDockerPorts(ctx context.Context, nodes []*cluster.Node) []
 	var calls errgroup.Group
 	calls.SetLimit(maxDockerPortsCalls)
 	for i, n := range nodes {
-		if n.Status.State == swarm.NodeStateReady && n.FeatureLevel() >= cluster.Level4 {
+		if n.Status.State == swarm.NodeStateReady {
 			calls.Go(func() error {
 				all[i], _ = m.DockerPorts(ctx, n.ID) // one node's trouble must not stop all deploys
 				return nil

@@ -27,18 +27,13 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level2, "the edge"); err != nil {
-			return err
-		}
 		if !slices.ContainsFunc(slices.Collect(store.List[*cluster.Node](tx.Snapshot)), spec.Selects) {
 			return invalidArgument("no node meets the constraints %q: label one with 'node update --label-add' first",
 				spec.Constraints)
 		}
 
 		spec := spec // the transaction may be repeated
-		if err := settleAccessLog(tx, &spec); err != nil {
-			return err
-		}
+		settleAccessLog(tx.Snapshot, &spec)
 		if err := checkEdgeSettings(tx, &spec); err != nil {
 			return err
 		}
@@ -106,10 +101,6 @@ func checkEdgeSettings(tx *store.Tx, spec *cluster.EdgeSpec) error {
 	}
 	if len(obstacles) > 0 {
 		return errdefs.ErrFailedPrecondition.WithMessage(heading + strings.Join(obstacles, "\n"))
-	}
-
-	if feature := findExtendedUse(tx.Snapshot, spec); feature != "" {
-		return requireExtendedEdge(tx, spec, cluster.Level4, feature)
 	}
 	return nil
 }
@@ -229,7 +220,7 @@ func DescribeBlockedRoutes(view visible.View, snap *store.Snapshot, stack string
 func listRouteWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (warnings []string) {
 	if snap.Edge() == nil {
 		// The deploy says so beside that address.
-		hasAddress := cluster.BehaviorOf(s.Spec.Labels).PrintsAddresses && len(cluster.PortsOf(&s.Spec)) > 0
+		hasAddress := cluster.IsComposeMode(s.Spec.Labels) && len(cluster.PortsOf(&s.Spec)) > 0
 		if sites, ok := s.Spec.Labels[labels.HTTP]; ok && !hasAddress {
 			return []string{fmt.Sprintf("%q is not served until you run 'shoal edge enable'", sites)}
 		}

@@ -14,15 +14,15 @@ import (
 
 var edgeSpec = cluster.EdgeSpec{Email: "ops@example.test", CA: "https://ca.test/dir"}
 
-// newEdgeControl returns a swarm with managers of the given feature level.
-func newEdgeControl(t *testing.T, level int) (*control.Control, *store.Store) {
+// newEdgeControl returns a swarm whose only node is the manager edge1.
+func newEdgeControl(t *testing.T) (*control.Control, *store.Store) {
 	c, s := controltest.New(t, fakeRegistry{})
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		for n := range store.List[*cluster.Node](tx.Snapshot) {
 			tx.Write(store.Delete(n))
 		}
 
-		n := &cluster.Node{Level: level}
+		n := &cluster.Node{Level: cluster.Level}
 		n.ID, n.Description.Hostname, n.Spec.Role = "edge1", "edge1", swarm.NodeRoleManager
 		tx.Write(store.Create(n))
 		return nil
@@ -50,10 +50,7 @@ func TestRefusedEnablingChangesNothing(t *testing.T) {
 		}
 	}
 
-	c, s := newEdgeControl(t, cluster.Level1)
-	check(c, s, edgeSpec, "edge1")
-
-	c, s = newEdgeControl(t, cluster.Level2)
+	c, s := newEdgeControl(t)
 	for want, change := range map[string]func(*cluster.EdgeSpec){
 		"invalid email":      func(s *cluster.EdgeSpec) { s.Email = "ops" },
 		"https:// URL":       func(s *cluster.EdgeSpec) { s.CA = "" },
@@ -75,7 +72,7 @@ func TestRefusedEnablingChangesNothing(t *testing.T) {
 }
 
 func TestTheEdgeRestrictsServicesOnlyWhileEnabled(t *testing.T) {
-	c, s := newEdgeControl(t, cluster.Level2)
+	c, s := newEdgeControl(t)
 	if err := c.EnableEdge(t.Context(), edgeSpec); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +109,7 @@ func TestTheEdgeRestrictsServicesOnlyWhileEnabled(t *testing.T) {
 }
 
 func TestLabelsThatServeLessThanUnderTraefikGetAWarning(t *testing.T) {
-	c, _ := newEdgeControl(t, cluster.Level2)
+	c, _ := newEdgeControl(t)
 	if err := c.EnableEdge(t.Context(), edgeSpec); err != nil {
 		t.Fatal(err)
 	}

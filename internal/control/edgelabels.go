@@ -3,10 +3,6 @@ package control
 import (
 	"fmt"
 	"maps"
-	"slices"
-	"strings"
-
-	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -75,65 +71,6 @@ func checkEdgeConfigVersion(snap *store.Snapshot, name string) error {
 	}
 
 	return nil
-}
-
-func hasExtendedLabels(s *cluster.Service) bool {
-	defs, err := labels.Parse(s.Spec.Labels)
-	return err == nil && defs.IsExtended()
-}
-
-// requireEdgeLevel must precede the write of a service. It keeps new labels from the versions that do not know them.
-func requireEdgeLevel(tx *store.Tx, s *cluster.Service) error {
-	old, exists := store.Get[*cluster.Service](tx.Snapshot, s.ID)
-	if tx.Edge() == nil || exists && maps.Equal(old.Spec.Labels, s.Spec.Labels) || !hasExtendedLabels(s) {
-		return nil
-	}
-	return requireExtendedEdge(tx, &tx.Edge().Spec, cluster.Level4, "a label of service "+s.Spec.Name)
-}
-
-// findExtendedUse names a setting or a service that needs [cluster.Level4], or returns "".
-func findExtendedUse(snap *store.Snapshot, settings *cluster.EdgeSpec) string {
-	if settings.TraefikConfig != "" {
-		return "--traefik-config"
-	}
-	if !settings.EntryPoints.IsZero() {
-		return "naming an entry point"
-	}
-
-	for s := range store.List[*cluster.Service](snap) {
-		if hasExtendedLabels(s) {
-			return "a label of service " + s.Spec.Name
-		}
-	}
-
-	return ""
-}
-
-// requireExtendedEdge raises the swarm's level, or names the managers and edges that are too old for the feature.
-func requireExtendedEdge(tx *store.Tx, settings *cluster.EdgeSpec, level int, feature string) error {
-	if err := tx.RequireLevel(level, feature); err != nil {
-		return err
-	}
-
-	var old []string
-	for n := range store.List[*cluster.Node](tx.Snapshot) {
-		if settings.RunsOn(n) && n.FeatureLevel() < level {
-			old = append(old, n.Description.Hostname)
-		}
-	}
-	if len(old) == 0 {
-		return nil
-	}
-
-	slices.Sort(old)
-	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-		"%s needs a newer version of Shoal on every node with the edge: upgrade %s, or change the edge's --constraint",
-		feature, strings.Join(old, ", ")))
-}
-
-// hasOlderEdge reports whether the node serves the edge, but blocks extended routes.
-func hasOlderEdge(settings *cluster.EdgeSpec, n *cluster.Node) bool {
-	return settings.RunsOn(n) && n.FeatureLevel() < cluster.Level4
 }
 
 // ignoredLabelWarnings names the labels of s that the enabled edge does without.

@@ -7,7 +7,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 )
 
@@ -41,7 +40,7 @@ func createTraefikConfig(t *testing.T, c *control.Control) cluster.EdgeSpec {
 }
 
 func TestLabelsNeedWhatTheyNameInTheEdgesSettings(t *testing.T) {
-	c, s := newEdgeControl(t, cluster.Level4)
+	c, _ := newEdgeControl(t)
 	create := func(pair, want string) {
 		t.Helper()
 		_, err := c.CreateService(t.Context(), routedSpec("web", pair, "routers.r.tls=true"), control.UpdateOptions{})
@@ -56,9 +55,6 @@ func TestLabelsNeedWhatTheyNameInTheEdgesSettings(t *testing.T) {
 	missing.TraefikConfig = "dynamic"
 	checkEdgeError(t, c.EnableEdge(t.Context(), missing), "config dynamic not found")
 	checkEdgeError(t, c.EnableEdge(t.Context(), createTraefikConfig(t, c)), "")
-	if !s.Snapshot().HasLevel(cluster.Level4) {
-		t.Error("an older manager could drop the settings")
-	}
 
 	create("routers.r.middlewares=gone@file", "does not define")
 	create("routers.r.middlewares=all@file", `does not support "plugin"`)
@@ -72,7 +68,7 @@ func TestLabelsNeedWhatTheyNameInTheEdgesSettings(t *testing.T) {
 }
 
 func TestTheEdgesConfigStaysUsable(t *testing.T) {
-	c, _ := newEdgeControl(t, cluster.Level4)
+	c, _ := newEdgeControl(t)
 	checkEdgeError(t, c.EnableEdge(t.Context(), createTraefikConfig(t, c)), "")
 	mustCreate(t, c, routedSpec("web", "routers.r.middlewares=zip@file"))
 
@@ -90,40 +86,8 @@ func TestTheEdgesConfigStaysUsable(t *testing.T) {
 	checkEdgeError(t, c.RemoveConfig(t.Context(), "dynamic"), "")
 }
 
-func TestNewLabelsWaitForEveryManagerAndEdge(t *testing.T) {
-	retry := routedSpec("web", "middlewares.m.retry.attempts=2", "routers.r.middlewares=m")
-	c, _ := newEdgeControl(t, cluster.Level3)
-	checkEdgeError(t, c.EnableEdge(t.Context(), createTraefikConfig(t, c)), "on every manager")
-	checkEdgeError(t, c.EnableEdge(t.Context(), edgeSpec), "")
-	_, err := c.CreateService(t.Context(), retry, control.UpdateOptions{})
-	checkEdgeError(t, err, "on every manager")
-
-	c, s := newEdgeControl(t, cluster.Level4)
-	everywhere := edgeSpec
-	everywhere.Constraints = []string{"node.id!=none"}
-	checkEdgeError(t, c.EnableEdge(t.Context(), everywhere), "")
-	mustCreate(t, c, retry)
-	if !s.Snapshot().HasLevel(cluster.Level4) {
-		t.Error("an older manager could return")
-	}
-
-	worker := &cluster.Node{Level: cluster.Level3}
-	worker.ID, worker.Description.Hostname = "late", "late"
-	_, err = s.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(worker)); return nil })
-	checkEdgeError(t, err, "")
-
-	if status, _ := c.Edge(t.Context()); !strings.Contains(strings.Join(status.Routes[0].Problems, ""), "503 on late") {
-		t.Errorf("%+v, want the older node named", status.Routes)
-	}
-	retry.Name = "second"
-	_, err = c.CreateService(t.Context(), retry, control.UpdateOptions{})
-	checkEdgeError(t, err, "upgrade late")
-	checkEdgeError(t, c.EnableEdge(t.Context(), edgeSpec), "")
-	checkEdgeError(t, c.EnableEdge(t.Context(), everywhere), "upgrade late")
-}
-
 func TestLabelsWithoutEffectOnTheEdgeAreNamed(t *testing.T) {
-	c, _ := newEdgeControl(t, cluster.Level4)
+	c, _ := newEdgeControl(t)
 	checkEdgeError(t, c.EnableEdge(t.Context(), edgeSpec), "")
 
 	for want, service := range map[string]swarm.ServiceSpec{
@@ -148,7 +112,7 @@ func TestTheEdgeListsPatternsOfHosts(t *testing.T) {
 		"HostRegexp(`b`) || Path(`/`)":            "* ~b",
 		"!HostRegexp(`b`) && PathPrefix(`/else`)": "*",
 	} {
-		c, _ := newEdgeControl(t, cluster.Level4)
+		c, _ := newEdgeControl(t)
 		checkEdgeError(t, c.EnableEdge(t.Context(), edgeSpec), "")
 		mustCreate(t, c, routedSpec("web", "routers.r.rule="+rule))
 

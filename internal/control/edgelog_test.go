@@ -13,21 +13,17 @@ import (
 func TestTheAccessLogsMode(t *testing.T) {
 	const none = httproute.LogMode("no edge")
 	for _, tt := range []struct {
-		managers            int
 		before, asked, want httproute.LogMode
 		wantErr             string
 	}{
-		{cluster.Level4, none, "", httproute.LogAll, ""},
-		{cluster.Level4, none, httproute.LogOff, httproute.LogOff, ""},
-		{cluster.Level4, "", "", "", ""},
-		{cluster.Level4, "", httproute.LogErrors, httproute.LogErrors, ""},
-		{cluster.Level4, httproute.LogErrors, "", httproute.LogErrors, ""}, // by an older client
-		{cluster.Level4, "", "some", "", "give all, errors or off"},
-		{cluster.Level3, none, "", "", ""},
-		{cluster.Level3, "", httproute.LogOff, "", ""},
-		{cluster.Level3, "", httproute.LogAll, "", "--access-log needs a newer version"},
+		{none, "", httproute.LogAll, ""},
+		{none, httproute.LogOff, httproute.LogOff, ""},
+		{"", "", "", ""},
+		{"", httproute.LogErrors, httproute.LogErrors, ""},
+		{httproute.LogErrors, "", httproute.LogErrors, ""},
+		{"", "some", "", "give all, errors or off"},
 	} {
-		c, s := newEdgeControl(t, tt.managers)
+		c, s := newEdgeControl(t)
 		settings := edgeSpec
 		if tt.before != none {
 			settings.AccessLog = tt.before

@@ -2,14 +2,12 @@ package control
 
 import (
 	"cmp"
-	"slices"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/edge/acme"
-	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // The edge's secrets are those of its own certificates, of its external account, and of its zones at Cloudflare.
@@ -128,24 +126,9 @@ func checkEdgeAccess(tx *store.Tx, spec *cluster.EdgeSpec) error {
 	if err := cluster.SettleSources(&spec.From, cmp.Or(stored, &cluster.Edge{}).Spec.From); err != nil {
 		return err
 	}
-	if spec.From != reach.Anyone {
-		if err := requireExtendedEdge(tx, spec, cluster.Level5, "--from"); err != nil {
-			return err
-		}
-	}
 
 	if spec.EABSecret != "" {
-		err := cmp.Or(checkExternalAccount(tx.Snapshot, spec.EABSecret), tx.RequireLevel(cluster.Level4, "--eab-kid"))
-		if err != nil {
-			return err
-		}
-	}
-
-	// An older edge would take Cloudflare for the client. One that has joined since must not block other changes.
-	old := tx.Edge()
-	wasChecked := old != nil && old.Spec.TrustCloudflare && slices.Equal(old.Spec.Constraints, spec.Constraints)
-	if spec.TrustCloudflare && !wasChecked {
-		return requireExtendedEdge(tx, spec, cluster.Level4, "--trusted-proxy cloudflare")
+		return checkExternalAccount(tx.Snapshot, spec.EABSecret)
 	}
 	return nil
 }

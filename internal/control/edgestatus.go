@@ -45,20 +45,11 @@ func DescribeEdge(view visible.View, snap *store.Snapshot, now time.Time) *clust
 		return visible.Public(view, out)
 	}
 
-	var older, withoutAccess []string
 	for n := range store.List[*cluster.Node](snap) {
 		if out.Spec.Selects(n) {
 			out.Nodes = append(out.Nodes, describeEdgeNode(n))
 		}
-		if hasOlderEdge(&out.Spec, n) {
-			older = append(older, n.Description.Hostname)
-		}
-		if out.Spec.RunsOn(n) && n.FeatureLevel() < cluster.Level7 {
-			withoutAccess = append(withoutAccess, n.Description.Hostname)
-		}
 	}
-	slices.Sort(older)
-	slices.Sort(withoutAccess)
 
 	out.Warnings = routes.ReadTraefikConfig(snap, out.Spec.TraefikConfig).Warnings()
 	out = visible.Public(view, out)
@@ -73,17 +64,6 @@ func DescribeEdge(view visible.View, snap *store.Snapshot, now time.Time) *clust
 		}
 
 		e.Problem = describeProblem(view, snap, e)
-		var blockedOn []string
-		switch {
-		case e.Route.Access != httproute.Access{}:
-			blockedOn = withoutAccess
-		case e.Route.IsExtended():
-			blockedOn = older
-		}
-		if len(blockedOn) > 0 && e.Problem == "" {
-			e.Problem = "responds with 503 on " + strings.Join(blockedOn, ", ") + ": upgrade Shoal there"
-		}
-
 		for _, row := range describeRoute(snap, e, now) {
 			out.Routes = append(out.Routes, view.EdgeRoute(snap, stack, row))
 		}
@@ -106,11 +86,8 @@ func describeProblem(view visible.View, snap *store.Snapshot, e *routes.Entry) s
 
 func describeEdgeNode(n *cluster.Node) cluster.EdgeNode {
 	out := cluster.EdgeNode{ID: n.ID, Hostname: n.Description.Hostname}
-	switch {
-	case n.Status.State == swarm.NodeStateDown:
+	if n.Status.State == swarm.NodeStateDown {
 		out.Problem = "the node is down"
-	case n.FeatureLevel() < cluster.Level2:
-		out.Problem = "its version of Shoal has no edge: upgrade it"
 	}
 	return out
 }

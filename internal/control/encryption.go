@@ -133,11 +133,6 @@ func updateEncryption(tx *store.Tx, old, s *cluster.Swarm) error {
 
 // beginSwitch starts the switch to encryption, which a job of the leader carries on. before is the label's old value.
 func beginSwitch(tx *store.Tx, s *cluster.Swarm, before string) error {
-	if err := tx.CheckLevel(cluster.Level4, "encrypting the swarm"); err != nil { // RequireLevel would write s too
-		return err
-	}
-	s.Level = max(s.Level, cluster.Level4)
-
 	if len(plainNetworks(tx.Snapshot)) == 0 {
 		if len(s.Switch.Failures) > 0 { // ask the nodes again that did not confirm the last step
 			s.Switch = cluster.Switch{Step: cluster.SwitchReplacing}
@@ -170,8 +165,6 @@ func SwitchObstacles(snap *store.Snapshot) (lines []string) {
 			lines = append(lines, fmt.Sprintf("the daemon of node %s is stopped: start it", name))
 		case n.Status.State == swarm.NodeStateDown:
 			lines = append(lines, fmt.Sprintf("node %s is down: bring it back, or run 'shoal node rm %[1]s'", name))
-		case n.FeatureLevel() < cluster.Level4:
-			lines = append(lines, fmt.Sprintf("node %s runs an older version of Shoal: run 'shoal upgrade'", name))
 		case n.Encryption.Failure != "":
 			lines = append(lines, fmt.Sprintf("node %s cannot encrypt: %s", name, n.Encryption.Failure))
 		}

@@ -25,7 +25,7 @@ func newSwitchRig(t *testing.T) switchRig {
 	c, s := controltest.New(t, nil)
 	r := switchRig{t, c, s}
 	r.changeNode(func(n *cluster.Node) {
-		n.Level, n.DataPathAddr = cluster.Level4, netip.MustParseAddr("203.0.113.1")
+		n.Level, n.DataPathAddr = cluster.Level, netip.MustParseAddr("203.0.113.1")
 	})
 	r.createNetwork(network.CreateRequest{Name: "app"})
 	return r
@@ -114,9 +114,6 @@ func TestStatesOfASwitch(t *testing.T) {
 		if label != tt.label || e.Step != tt.step || strings.Join(e.Plain, " ") != tt.plain {
 			t.Errorf("%+v: got the label %q and %+v", tt, label, e)
 		}
-		if raised := snap.HasLevel(cluster.Level4); raised != (len(tt.actions) > len("=0")) {
-			t.Errorf("%s: the level is %d", tt.actions, snap.Swarm().Level)
-		}
 		if warned := len(e.Warnings()) > 0; warned != (tt.plain != "" || len(e.Failures) > 0) {
 			t.Errorf("%s: the warnings are %q", tt.actions, e.Warnings())
 		}
@@ -127,10 +124,6 @@ func TestASwitchIsRefused(t *testing.T) {
 	for want, change := range map[string]func(*cluster.Node){
 		"node node1 is down":                 func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown },
 		"node node1 cannot encrypt: no port": func(n *cluster.Node) { n.Encryption.Failure = "no port" },
-		"upgrade or demote node1":            func(n *cluster.Node) { n.Level = cluster.Level3 },
-		"node node1 runs an older version": func(n *cluster.Node) {
-			n.Level, n.Spec.Role, n.ManagerStatus = cluster.Level3, swarm.NodeRoleWorker, nil
-		},
 	} {
 		r := newSwitchRig(t)
 		r.changeNode(change)

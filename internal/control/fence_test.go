@@ -39,7 +39,7 @@ func newTwoStacks(t *testing.T) *twoStacks {
 	w.Control, w.store = controltest.New(t, fakeRegistry{})
 
 	sw := *w.store.Snapshot().Swarm()
-	sw.Level = cluster.Level3
+	sw.Level = cluster.Level
 	sw.Spec.Labels = map[string]string{cluster.LabelAllowPrivileged: "true"}
 	w.put(store.PutBoth(&sw))
 
@@ -136,23 +136,13 @@ func TestFenceAroundImageMounts(t *testing.T) {
 		w.put(store.Create(&cluster.Image{ID: "sha256:" + strings.Repeat(digit, 64), Stack: stack}))
 	}
 
-	w.finishUpgrade()
 	w.want(w.deploy(w.anna, "shop_web", mountingImage("1")), "")
 	wantAbsent(t, w.deploy(w.anna, "shop_web", mountingImage("2")))
 	wantAbsent(t, w.deploy(w.anna, "shop_web", mountingImage("3")))
 }
 
-func (w *twoStacks) finishUpgrade() {
-	node, _ := store.Get[*cluster.Node](w.store.Snapshot(), "node1id")
-	node, sw := cluster.ShallowCopy(node), cluster.ShallowCopy(w.store.Snapshot().Swarm())
-	node.Level, sw.Level = cluster.Level, cluster.Level4
-	w.put(store.PutBoth(node))
-	w.put(store.PutBoth(sw))
-}
-
 func TestOperatorCannotNameAnotherStacksImageByItsID(t *testing.T) {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 	own, other := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
 	w.put(store.Create(&cluster.Image{ID: own, Stack: "shop"}))
 	w.put(store.Create(&cluster.Image{ID: other, Stack: "bank"}))
@@ -171,7 +161,6 @@ func TestOperatorCannotNameAnotherStacksImageByItsID(t *testing.T) {
 // An admin takes a service's privileges away, but a step holds the update. Its tasks still get the earlier template.
 func TestTheFenceCoversTheTemplateInForce(t *testing.T) {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 	step := onContainer(label(cluster.LabelPreStart, `[{"command":["migrate"]}]`))
 	w.want(w.deploy(w.root, "shop_agent", label(cluster.LabelPrivileged, "true"), mountingSecret("shop_own"),
 		withVolume("shop_data", "")), "")
@@ -397,7 +386,6 @@ func TestConsoleAndServicesDoNotSharePortsOrNames(t *testing.T) {
 
 func TestOperatorNarrowsABindAddressButCannotWidenIt(t *testing.T) {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 	at := func(address string) string { return label("shoal.publish.address.5433", address) }
 
 	w.want(w.deploy(w.anna, "shop_db", hostPort(5433), at("127.0.0.0/8")), "")

@@ -10,13 +10,13 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// checkFloatingAddresses returns the floating addresses that spec adds, or an error if one is unusable or taken. It
+// checkFloatingAddresses returns an error if a floating address that spec adds is unusable or taken. It
 // asks the subnet, so it must not run in a transaction.
-func (m *Manager) checkFloatingAddresses(spec swarm.Spec) ([]netip.Addr, error) {
+func (m *Manager) checkFloatingAddresses(spec swarm.Spec) error {
 	snap := m.Store.Snapshot()
 	added, err := cluster.ParseFloatingAddresses(spec.Labels)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	current := snap.Swarm().FloatingAddresses()
@@ -24,7 +24,7 @@ func (m *Manager) checkFloatingAddresses(spec swarm.Spec) ([]netip.Addr, error) 
 	for _, addr := range added {
 		for n := range store.List[*cluster.Node](snap) { // a node that is down would not respond
 			if n.Status.Addr == addr.String() || n.DataPathAddr == addr {
-				return nil, invalidArgument("invalid floating address %s: it belongs to node %s: choose an unused one",
+				return invalidArgument("invalid floating address %s: it belongs to node %s: choose an unused one",
 					addr, n.Description.Hostname)
 			}
 		}
@@ -33,9 +33,9 @@ func (m *Manager) checkFloatingAddresses(spec swarm.Spec) ([]netip.Addr, error) 
 			continue
 		}
 		if err := m.CheckFloating(addr); err != nil {
-			return nil, invalidArgument("invalid floating address %s: %s", addr, err)
+			return invalidArgument("invalid floating address %s: %s", addr, err)
 		}
 	}
 
-	return added, nil
+	return nil
 }

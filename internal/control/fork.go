@@ -14,12 +14,20 @@ import (
 // Fork returns a Control that works on a copy of the swarm's records, including every acknowledged write. It
 // validates and applies requests as c does, without affecting c.
 func (c *Control) Fork(ctx context.Context) (*Control, error) {
-	m, _, err := c.readSnapshot(ctx)
+	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	forked, manager := c.WithStore(m, m.Store.Fork())
+	// A change of a stack begins with the migration, which must not show in its plan.
+	records := m.Store.Fork()
+	if !snap.UpgradeIsFinished() && !m.IsFork() {
+		if err := m.Migrations.Rehearse(ctx, records); err != nil {
+			return nil, err
+		}
+	}
+
+	forked, manager := c.WithStore(m, records)
 	manager.isFork, manager.isDeploy = true, false
 	return forked, nil
 }

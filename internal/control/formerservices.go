@@ -40,7 +40,7 @@ func PlanFormerServices(
 	dropped []string,
 	isRemoval bool,
 ) []cluster.FormerService {
-	if stack == "" || snap.Preview(stack) != nil || !snap.ManagersSupport(cluster.Level8) {
+	if stack == "" || snap.Preview(stack) != nil {
 		return nil
 	}
 

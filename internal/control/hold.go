@@ -17,18 +17,12 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// setUpdateState gives a service that is being written its update state. old is nil for a new service. Hooks and
-// canaries have raised the swarm's level; a hold for dependencies alone waits for that.
+// setUpdateState gives a service that is being written its update state. old is nil for a new service.
 func setUpdateState(tx *store.Tx, s, old *cluster.Service, r transition.Request) {
-	r.MayHold = tx.HasLevel(cluster.Level4) || tx.MayTakeLevel(cluster.Level4)
 	if old == nil {
 		transition.Create(tx.Snapshot, s, r)
 	} else {
 		transition.Update(tx.Snapshot, s, old, r)
-	}
-
-	if s.Held != nil && r.MayHold {
-		tx.TakeLevel(cluster.Level4)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"pgregory.net/rapid"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
@@ -432,26 +431,6 @@ func TestWhatTheTemplateInForceNamesIsInUse(t *testing.T) {
 	}
 }
 
-func TestOnlyHooksEndAnUpgrade(t *testing.T) {
-	r := newReleases(t)
-	plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.FounderLevel = 0 })
-	r.deploy("web", 1)
-	r.deploy("migrate", 1, asJob)
-	r.deploy("web", 2, dependingOn("migrate:service_completed_successfully"))
-	if r.Store.Snapshot().HasLevel(cluster.Level4) || r.service("web").Held != nil {
-		t.Fatal("a dependency has raised the level, or held a service below it")
-	}
-
-	for _, id := range []string{"a", "b"} {
-		plantest.Change(r.Swarm, id, func(n *cluster.Node) { n.Level = cluster.Level3 })
-	}
-	r.deploy("new", 1, migrating)
-	got, err := r.control.ServiceSteps(t.Context(), "new")
-	if err != nil || len(got.Steps) != 1 || !strings.Contains(got.Steps[0].Waiting, "version of Shoal too old") {
-		t.Errorf("got %+v, %v; want a step that waits for a newer node", got, err)
-	}
-}
-
 func TestHooksAreChecked(t *testing.T) {
 	for label, want := range map[string]string{
 		`./migrate`:                                  `it takes a list such as`,
@@ -476,15 +455,6 @@ func TestHooksAreChecked(t *testing.T) {
 func TestFenceAroundHooks(t *testing.T) {
 	hook := func(key, fields string) string { return onContainer(label(key, `[{"command":["a"]`+fields+`}]`)) }
 	w := newTwoStacks(t)
-	node, _ := store.Get[*cluster.Node](w.store.Snapshot(), "node1id")
-	node, sw := cluster.ShallowCopy(node), cluster.ShallowCopy(w.store.Snapshot().Swarm())
-	node.Level = cluster.Level
-	w.put(store.PutBoth(node))
-
-	w.want(w.deploy(w.anna, "shop_web", hook(cluster.LabelPreStart, "")), "admin") // it would end an upgrade
-	sw.FounderLevel = cluster.Level
-	w.put(store.PutBoth(sw))
-
 	for _, key := range cluster.HookLabels {
 		w.want(w.deploy(w.anna, "shop_web", hook(key, "")), "")
 		w.want(w.deploy(w.anna, "shop_web", hook(key, `,"privileged":true`)), "a privileged hook")

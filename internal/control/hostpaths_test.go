@@ -21,7 +21,6 @@ const (
 
 func newGrantSwarm(t *testing.T) *twoStacks {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 	w.want(w.setPolicy(shopGrants), "")
 	return w
 }
@@ -114,7 +113,6 @@ func TestAWrongGrantChangesNothing(t *testing.T) {
 
 func TestAGrantRestartsNothing(t *testing.T) {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 	bind := binding("/srv/shop", writable)
 	w.want(w.deploy(w.root, "shop_web", bind), "")
 
@@ -127,10 +125,6 @@ func TestAGrantRestartsNothing(t *testing.T) {
 	w.want(w.checkShell("shop_web"), "")
 	w.want(w.rollBack(w.anna, "shop_web"), "")
 	w.wantGrants("shop_web", "/srv/shop:rw")
-
-	// An older client does not send the list.
-	w.want(w.setPolicy(`"Ports":["none"]`), "")
-	w.want(w.checkShell("shop_web"), "")
 }
 
 func TestAWithdrawnGrant(t *testing.T) {
@@ -167,30 +161,4 @@ func TestAWithdrawnGrant(t *testing.T) {
 			w.want(w.deploy(w.anna, "shop_web", scaledTo(1), onContainer(`"Image":"app:2"`)), "")
 		})
 	}
-}
-
-func TestOlderNodesGetNoHostPathOfAnOperator(t *testing.T) {
-	w := newPolicySwarm(t)
-	w.want(w.setPolicy(shopGrants), "")
-	w.want(w.deploy(w.anna, "shop_web", binding("/srv/shop", writable)), "")
-	if got := cluster.NodeFeatureOf(&w.storedService("shop_web").Spec); got != cluster.HostPathFeature {
-		t.Errorf("the tasks need %v, want %v", got, cluster.HostPathFeature)
-	}
-
-	creating := binding("/etc/timezone", readOnly, withBindOptions(`"CreateMountpoint":true`))
-	w.want(w.deploy(w.anna, "shop_zone", creating), "would create as a folder")
-	w.want(w.deploy(w.anna, "shop_zone", binding("/etc/timezone", readOnly)), "")
-	w.want(w.deploy(w.root, "shop_zone", creating), "")
-	w.want(w.deploy(w.anna, "shop_zone", creating, onContainer(`"Image":"app:2"`)), "")
-}
-
-func TestAGrantNeedsNewManagers(t *testing.T) {
-	w := newTwoStacks(t)
-	w.finishUpgrade()
-	node, _ := store.Get[*cluster.Node](w.store.Snapshot(), "node1id")
-	node = cluster.ShallowCopy(node)
-	node.Level = cluster.Level7
-	w.put(store.PutBoth(node))
-
-	w.wantOutcome("a granted host path needs a newer version", func() error { return w.setPolicy(shopGrants) })
 }

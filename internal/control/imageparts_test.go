@@ -12,7 +12,6 @@ import (
 // A worker builds the part for a platform that only it reports. Other nodes must not take that part for theirs.
 func TestNoPartOfAnImagePassesForAnother(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	first, second := w.build("node1id", "a", "first", "amd64"), w.build("node2id", "b", "second", "arm64")
 	add := func(claimed ocispec.Platform) error {
 		w.stored["node2id "+second].Manifests[0].Platform = &claimed

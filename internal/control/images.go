@@ -35,9 +35,6 @@ const (
 	maxImageText    = 256 // of a stack's name, a source or a builder, in bytes
 )
 
-// imageFeature completes "… needs a newer version".
-const imageFeature = "an image that only the swarm has"
-
 // DescribeImageFunc returns what a node has stored of an image; see [engine.KeptImages].
 type DescribeImageFunc func(ctx context.Context, nodeID, ref string) (*engine.StoredImage, error)
 
@@ -121,9 +118,6 @@ func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalap
 			return nil, err
 		}
 	}
-	if err := snap.CheckLevel(cluster.Level4, imageFeature); err != nil {
-		return nil, err
-	}
 
 	img, err := m.assembleImage(ctx, snap, req)
 	if err != nil {
@@ -140,9 +134,7 @@ func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalap
 		inputs = m.findBuildInputs(snap, req)
 		img.WrittenBy.IsAdmin = inputs == nil
 	}
-	if snap.ManagersSupport(cluster.Level8) {
-		img.BuiltWith = inputs
-	}
+	img.BuiltWith = inputs
 
 	switch {
 	case req.Source == "":
@@ -153,10 +145,6 @@ func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalap
 	}
 
 	err = m.Update(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level4, imageFeature); err != nil {
-			return err
-		}
-
 		old, exists := store.Get[*cluster.Image](tx.Snapshot, img.ID)
 		if isFenced && !exists {
 			if err := checkRoomForImage(tx.Snapshot, req.Stack); err != nil {
@@ -268,8 +256,8 @@ const describeImageTimeout = 10 * time.Second
 
 // findImageOn returns what a node has of an image. Its errors name the node.
 func (m *Manager) findImageOn(ctx context.Context, node *cluster.Node, ref string) (*engine.StoredImage, error) {
-	if m.DescribeImage == nil || node.FeatureLevel() < cluster.Level4 {
-		return nil, refusal("%s needs a newer version of Shoal on node %s", imageFeature, nodeName(node))
+	if m.DescribeImage == nil {
+		return nil, refusal("cannot read the images of node %s", nodeName(node))
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, describeImageTimeout)

@@ -29,7 +29,7 @@ func newImageSwarm(t *testing.T) *imageSwarm {
 	w := &imageSwarm{newTwoStacks(t), map[string]*engine.StoredImage{}}
 	first, _ := store.Get[*cluster.Node](w.store.Snapshot(), "node1id")
 	first = first.Clone().(*cluster.Node)
-	first.Level = cluster.Level4
+	first.Level = cluster.Level
 	w.put(store.PutBoth(first))
 
 	second := first.Clone().(*cluster.Node)
@@ -49,12 +49,6 @@ func newImageSwarm(t *testing.T) *imageSwarm {
 		},
 	})
 	return w
-}
-
-func (w *imageSwarm) finishUpgrade() {
-	sw := *w.store.Snapshot().Swarm()
-	sw.Level = cluster.Level4
-	w.put(store.PutBoth(&sw))
 }
 
 // build puts an image on a node, and returns its ID.
@@ -95,12 +89,6 @@ func TestAPlainTagOfTheCalledManagerIsShared(t *testing.T) {
 		return strings.Join(resp.Warnings, "\n")
 	}
 
-	if got := create(viaNode2, "shop_early", "app:1"); !strings.Contains(got, "finish-upgrade") {
-		t.Errorf("before the upgrade is finished, got the warnings %q", got)
-	}
-	w.wantTag("app:1", "")
-
-	w.finishUpgrade()
 	create(w.root, "shop_elsewhere", "app:1")
 	create(control.WithCalledManager(w.anna, "node2id"), "shop_operated", "app:1")
 	w.wantTag("app:1", "")
@@ -149,9 +137,6 @@ func TestATagOfTheSwarmIsPinned(t *testing.T) {
 	}
 
 	w.want(w.rollBack(w.root, "shop_web"), "")
-	if !w.store.Snapshot().HasLevel(cluster.Level4) {
-		t.Error("the level was not raised")
-	}
 
 	// A plan names images that it has not built.
 	unbuilt := w.specWith("shop_next", withImage("swarm.alt/shop/next@"+testDigest.String()))
@@ -221,7 +206,6 @@ func TestAddImage(t *testing.T) {
 
 func TestRemovingTheLastHolderNeedsForce(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	w.build("node2id", "app:1", "app", "amd64")
 	w.want(w.deploy(control.WithCalledManager(w.root, "node2id"), "shop_web", withImage("app:1")), "")
 

@@ -33,10 +33,6 @@ func (c *Control) CreateJoinToken(ctx context.Context, r shoalapi.JoinTokenReque
 
 	who, _ := roles.PersonFrom(ctx)
 	return m.Update(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level7, "a one-time join token"); err != nil {
-			return err
-		}
-
 		a, ok := store.Get[*cluster.Authority](tx.Snapshot, cluster.SingletonID)
 		if !ok || a.Next != nil {
 			return refusal("the swarm's CA is being replaced, which ends all join tokens: try again afterwards")

@@ -15,8 +15,8 @@ import (
 	"shoal.dev/shoal/internal/link/pki"
 )
 
-func newSwarmWithCA(t *testing.T, level int) (*control.Control, *store.Store) {
-	c, s := newEdgeControl(t, level)
+func newSwarmWithCA(t *testing.T) (*control.Control, *store.Store) {
+	c, s := newEdgeControl(t)
 	ca, err := pki.NewAuthority(time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func wantJoinTokenError(t *testing.T, err error, want string) {
 }
 
 func TestBadJoinTokenRequestsChangeNothing(t *testing.T) {
-	c, s := newSwarmWithCA(t, cluster.Level)
+	c, s := newSwarmWithCA(t)
 	wantJoinTokenError(t, c.CreateJoinToken(t.Context(), joinTokenRequest("worker", "taken")), "<nil>")
 	before, digest := s.Index(), cluster.HashToken("new")
 
@@ -57,13 +57,10 @@ func TestBadJoinTokenRequestsChangeNothing(t *testing.T) {
 	if s.Index() != before {
 		t.Error("something was written")
 	}
-
-	c, _ = newSwarmWithCA(t, cluster.Level6)
-	wantJoinTokenError(t, c.CreateJoinToken(t.Context(), joinTokenRequest("worker", 1)), "needs a newer version")
 }
 
 func TestJoinTokensAreBounded(t *testing.T) {
-	c, s := newSwarmWithCA(t, cluster.Level)
+	c, s := newSwarmWithCA(t)
 	create := func(secret any) error { return c.CreateJoinToken(t.Context(), joinTokenRequest("worker", secret)) }
 	for i := range 100 {
 		wantJoinTokenError(t, create(i), "<nil>")
@@ -97,7 +94,7 @@ func TestRotationEndsOneTimeTokens(t *testing.T) {
 		"manager":           {rotate: control.RotateFlags{ManagerToken: true}, want: "[worker]"},
 		"worker and the CA": {control.RotateFlags{WorkerToken: true}, 1, "[manager]"},
 	} {
-		c, s := newSwarmWithCA(t, cluster.Level)
+		c, s := newSwarmWithCA(t)
 		for _, role := range []swarm.NodeRole{"worker", "manager"} {
 			wantJoinTokenError(t, c.CreateJoinToken(t.Context(), joinTokenRequest(role, role)), "<nil>")
 		}

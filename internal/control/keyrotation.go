@@ -87,8 +87,8 @@ func createSuccessors(
 		switch {
 		case err == nil:
 			successors[name] = successor{BackupAccess: access}
-		case slices.Contains(namedRepositories(req), name), !snap.ManagersSupport(cluster.Level7):
-			// The user may have mistyped an option, or an older leader could never create the repository.
+		case slices.Contains(namedRepositories(req), name):
+			// The user may have mistyped an option.
 			return nil, fmt.Errorf("%w\nNo key was replaced. To put the new repository elsewhere, add:\n"+
 				"    --repository %s=ADDRESS", err, name)
 		default:
@@ -136,7 +136,7 @@ func checkCanReplaceKeys(snap *store.Snapshot) error {
 			"Start them, or remove them with shoal node demote and shoal node rm --force", text.ListSome(absent, 5))
 	}
 
-	return snap.CheckLevel(cluster.Level6, "shoal swarm rotate-keys")
+	return nil
 }
 
 // checkSameRepositories refuses a repeated request that asks for other repositories than the first one has made.
@@ -237,7 +237,6 @@ func replaceNodeKeys(tx *store.Tx, now time.Time) (err error) {
 		return err
 	}
 	s.RootRotationInProgress = true
-	s.Level = max(s.Level, cluster.Level6)
 
 	// The end of the CA's rotation brings new join tokens too, but the stolen ones must not work until then.
 	s.JoinTokens = swarm.JoinTokens{Worker: pki.NewToken(a.Cert), Manager: pki.NewToken(a.Cert)}

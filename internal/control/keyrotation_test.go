@@ -36,7 +36,7 @@ func writeChanges(t *testing.T, s *store.Store, changes ...store.Change) {
 }
 
 func newRobbedSwarm(t *testing.T) (*control.Control, *store.Store) {
-	c, s := newEdgeControl(t, cluster.Level)
+	c, s := newEdgeControl(t)
 	ca, err := pki.NewAuthority(time.Now())
 	if err != nil {
 		t.Fatal(err)

@@ -25,9 +25,7 @@ func TestKeyRotationPausesAndNamesTheWaysBackIn(t *testing.T) {
 	addService("nightly", map[string]string{cluster.LabelSchedule: "@daily"})
 	addService("vpn", nil, "CAP_SYS_ADMIN")
 	addService("kept", map[string]string{
-		cluster.LabelReading:     "compose",
-		cluster.LabelCorrections: cluster.Corrections,
-		cluster.LabelBehavior:    cluster.BehaviorVersion,
+		cluster.LabelReading: "compose",
 	})
 
 	follow := &cluster.Follow{ID: "shop", Owner: cluster.FollowOwner{Name: "root"}}

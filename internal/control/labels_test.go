@@ -32,7 +32,7 @@ func TestUnknownAndMisplacedLabelsAreNamed(t *testing.T) {
 		{volume, "shoal.data.overlap", "true", "put it on the service"},
 		{volume, "shoal.shared", "true", ""},
 	} {
-		c, _ := newEdgeControl(t, cluster.Level)
+		c, _ := newEdgeControl(t)
 		labels := map[string]map[string]string{tt.place: {tt.key: tt.value}}
 		web := specWithVolume("web", "data", labels[volume])
 		web.Labels, web.TaskTemplate.ContainerSpec.Labels = labels[service], labels[container]
@@ -80,7 +80,7 @@ func TestEveryDocumentedLabelIsKnown(t *testing.T) {
 }
 
 func TestTheOverlapLabelIsABoolean(t *testing.T) {
-	c, _ := newEdgeControl(t, cluster.Level)
+	c, _ := newEdgeControl(t)
 	for _, value := range []string{"yes", ""} {
 		db := specWithVolume("db", "data", nil)
 		db.Labels = map[string]string{cluster.LabelOverlap: value}

@@ -30,10 +30,6 @@ func (c *Control) SetMaintenance(ctx context.Context, req shoalapi.MaintenanceRe
 		n := stored.Clone().(*cluster.Node)
 		n.MaintenanceUntil = time.Time{}
 		if req.Window > 0 {
-			// An older manager would ignore the window when it leads.
-			if err := cluster.CheckManagers("a maintenance window", tx.OldManagers(cluster.Level6)); err != nil {
-				return err
-			}
 			n.MaintenanceUntil = m.Store.Now().Add(req.Window)
 		}
 

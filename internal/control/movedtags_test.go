@@ -14,7 +14,6 @@ import (
 
 func TestEachUpdateOnOneNodeWarnsOfAMovedTagUntilTheTasksAreNew(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	second, _ := w.store.Snapshot().Node("node2id")
 	w.put(store.Delete(second))
 

@@ -145,11 +145,8 @@ func (c *Control) UpdateNode(ctx context.Context, ref string, version uint64, sp
 						"manager; if its router forwards the swarm's ports, let it join again with --advertise-addr %[2]s",
 					nodeName(old), old.Uplink.NAT.Outer))
 			}
-			if s := tx.Swarm(); s != nil && old.FeatureLevel() < s.FeatureLevel() {
-				return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-					"node %s cannot become a manager: its version of Shoal supports feature level %d and the cluster "+
-						"state is at level %d; install a newer version on it",
-					old.ID, old.FeatureLevel(), s.FeatureLevel()))
+			if err := CheckManagerLevel(tx.Swarm(), nodeName(old), old.Level); err != nil {
+				return err
 			}
 		}
 

@@ -172,7 +172,7 @@ func TestSettingsWithoutEffectAreNamed(t *testing.T) {
 		{[]string{container(`"Privileges": {"SELinuxContext": {"User": "a"}}`)}, "not implemented"},
 		{[]string{container(`"Mounts": [{"Type": "volume", "Target": "/a", "ImageOptions": {}}]`)}, "ImageOptions"},
 	} {
-		c, _ := newEdgeControl(t, cluster.Level)
+		c, _ := newEdgeControl(t)
 		if _, err := c.CreateNetwork(t.Context(), network.CreateRequest{Name: "back"}); err != nil {
 			t.Fatal(err)
 		}

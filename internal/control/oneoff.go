@@ -86,9 +86,6 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 		if err := template.Check(spec); err != nil {
 			return invalidArgument("%s", err)
 		}
-		if err := tx.RequireLevel(cluster.Level4, "a one-off command"); err != nil {
-			return err
-		}
 
 		if err := settleCommandInputs(ctx, tx, &inForce.Spec, t, command.Allow); err != nil {
 			return err
@@ -112,7 +109,7 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 // revision has the migrated data.
 func noteOtherCode(tx *store.Tx, s *cluster.Service, isOtherImage bool, now time.Time) {
 	old := tx.StackOf(s)
-	if old == nil || !tx.ManagersSupport(cluster.Level8) {
+	if old == nil {
 		return
 	}
 

@@ -43,9 +43,6 @@ func TestOneOffCommandNeedsTheRightToAShell(t *testing.T) {
 	if want := "[entry] [psql --password=x] [AB=2 A=3] true true true"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	if cluster.FindLevel4Feature(&task.Spec) == "" || !w.store.Snapshot().HasLevel(cluster.Level4) {
-		t.Error("older versions could get the task")
-	}
 
 	w.wantActivity(w.anna, cluster.AuditQuery{Who: "anna"},
 		"anna run service shop_web command psql", "anna port-forward task shop_web.run port 5432")

@@ -18,18 +18,14 @@ import (
 // This file has who wrote a secret, a config or an image, and finds those that an operator has chosen for an admin-only
 // service. See ADR 112.
 
-// NewInputAuthor returns the author of what the person in ctx writes, or nil if an older manager would forget it.
+// NewInputAuthor returns the author of what the person in ctx writes.
 func NewInputAuthor(ctx context.Context, snap *store.Snapshot) *cluster.InputAuthor {
-	if !snap.ManagersSupport(cluster.Level7) {
-		return nil
-	}
-
 	who, isFenced := fencedPerson(ctx)
 	return &cluster.InputAuthor{Name: who.Name, IsAdmin: !isFenced}
 }
 
 // HasOperators reports whether an account can deploy the stack without being an admin. If none can, an input from before
-// [cluster.Level7] counts as an admin's, so that the upgrade asks nothing of a swarm without a team.
+// 0.6.0 counts as an admin's, so that the upgrade asks nothing of a swarm without a team.
 func HasOperators(snap *store.Snapshot, stack string) bool {
 	for a := range store.List[*cluster.Account](snap) {
 		who := roles.Person{Grants: a.Grants, Records: func() *store.Snapshot { return snap }}
@@ -123,7 +119,7 @@ func VouchesFor(snap *store.Snapshot, old, spec *swarm.ServiceSpec) bool {
 }
 
 // listAcceptedIDs returns the IDs of the objects that a service of spec's stack has had while it was admin-only, now or
-// in a revision. Only an admin can have put them there, so that also settles objects from before [cluster.Level7].
+// in a revision. Only an admin can have put them there, so that also settles objects from before 0.6.0.
 func listAcceptedIDs(snap *store.Snapshot, spec *swarm.ServiceSpec) map[string]bool {
 	ids := map[string]bool{}
 	add := func(t *swarm.TaskSpec) {

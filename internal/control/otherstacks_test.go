@@ -15,7 +15,6 @@ import (
 
 func TestBuiltImagesHaveTheStacksLimit(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	w.want(errorOf(w.store.Update(w.root, func(tx *store.Tx) error {
 		for i := range 1000 {
 			tx.Write(store.Create(&cluster.Image{ID: fmt.Sprintf("sha256:%064x", i), Stack: "shop"}))
@@ -44,7 +43,6 @@ func TestAnEqualImageOfAnotherStackIsNoObstacle(t *testing.T) {
 // Two stacks deploy the same ./ file.
 func TestAnEqualImageStaysOutOfTheOthersActivity(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	w.want(errorOf(w.AddImage(w.anna, w.makeFor("same", "shop"))), "")
 	w.want(errorOf(w.AddImage(withGrant(t, "operator:bank"), w.makeFor("same", "bank", "shop"))), "")
 
@@ -79,7 +77,6 @@ func TestARefusalConfirmsNoGuessOfASecret(t *testing.T) {
 
 func TestASilenceCoversNoMoreThanItsAuthorsRole(t *testing.T) {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 	for grant, want := range map[cluster.Grant]bool{"operator:Bank*": false, "operator": true, "admin": true} {
 		id, err := w.CreateSilence(withGrant(t, grant), cluster.SilenceSpec{Stack: "Bank*", For: time.Hour})
 		w.want(err, "")

@@ -57,9 +57,6 @@ func (c *Control) AddEdgeCertificate(ctx context.Context, secret string) (*shoal
 	}
 
 	err = m.Update(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level4, "an own certificate"); err != nil {
-			return err
-		}
 		if err := checkEdgeSecret(tx.Snapshot, secret); err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ type certSwarm struct {
 }
 
 func newCertSwarm(t *testing.T, hosts string) certSwarm {
-	c, s := newEdgeControl(t, cluster.Level4)
+	c, s := newEdgeControl(t)
 	checkEdgeError(t, c.EnableEdge(t.Context(), edgeSpec), "")
 	mustCreate(t, c, labeledSpec("web", "shoal.http", hosts))
 	return certSwarm{c, t, s}
@@ -227,57 +227,6 @@ func TestAnExternalAccountNeedsItsKey(t *testing.T) {
 	checkEdgeError(t, s.RemoveSecret(t.Context(), "eab"), "for its external account")
 	enable("", "", "")
 	checkEdgeError(t, s.RemoveSecret(t.Context(), "eab"), "")
-}
-
-func TestCertificatesAndCloudflareWaitForEveryManager(t *testing.T) {
-	cert, key := certtest.New(t, 30, "www.a.test")
-	bound, behind := edgeSpec, edgeSpec
-	bound.EABKeyID, bound.EABSecret = "id", "word"
-	behind.TrustCloudflare = true
-	zone := cluster.DNSZoneSpec{Name: "a.test", Provider: "cloudflare", Secret: "word"}
-
-	for name, use := range map[string]func(*control.Control) error{
-		"--eab-kid":                  func(c *control.Control) error { return c.EnableEdge(t.Context(), bound) },
-		"--trusted-proxy cloudflare": func(c *control.Control) error { return c.EnableEdge(t.Context(), behind) },
-		"provider cloudflare":        func(c *control.Control) error { return c.PutDNSZone(t.Context(), zone) },
-		"an own certificate": func(c *control.Control) error {
-			_, err := c.AddEdgeCertificate(t.Context(), "tls")
-			return err
-		},
-	} {
-		for level, want := range map[int]string{cluster.Level3: name + " needs a newer version", cluster.Level4: ""} {
-			c, records := newEdgeControl(t, level)
-			barrier := func(context.Context) error { return nil }
-			c.Activate(&control.Manager{Store: records, ReadBarrier: barrier, DNS: fakePublisher{}})
-			s := certSwarm{c, t, records}
-			s.createSecret("tls", cert+key, nil)
-			s.createSecret("word", "word", nil)
-
-			checkEdgeError(t, use(c), want)
-			if got := records.Snapshot().HasLevel(cluster.Level4); got != (want == "") {
-				t.Errorf("%s with managers of level %d: the level was raised: %v", name, level, got)
-			}
-		}
-	}
-}
-
-func TestTrustingCloudflareWaitsForEveryEdge(t *testing.T) {
-	s := newCertSwarm(t, "www.a.test")
-	worker := &cluster.Node{Level: cluster.Level3}
-	worker.ID, worker.Description.Hostname = "old", "old"
-	_, err := s.store.Update(t.Context(), func(tx *store.Tx) error { tx.Write(store.Create(worker)); return nil })
-	checkEdgeError(t, err, "")
-
-	settings := edgeSpec
-	settings.TrustCloudflare = true
-	checkEdgeError(t, s.EnableEdge(t.Context(), settings), "")
-	snap := s.store.Snapshot()
-	if got := routes.Build(snap).Config(snap, routes.Backends{}).Cloudflare; len(got) == 0 {
-		t.Error("the edges get no subnets")
-	}
-
-	settings.Constraints = []string{"node.id!=none"}
-	checkEdgeError(t, s.EnableEdge(t.Context(), settings), "upgrade old")
 }
 
 func TestOnlyAnAdminChangesASecretOfNoStack(t *testing.T) {

@@ -48,10 +48,6 @@ func (c *Control) PutPolicy(ctx context.Context, req shoalapi.PolicyRequest) err
 
 	return c.Write(ctx, func(tx *store.Tx) error {
 		old, exists := store.Get[*cluster.Policy](tx.Snapshot, spec.Stacks)
-		if req.HostPaths == nil { // a client before 0.7.0 would withdraw the grants with any other change
-			spec.HostPaths = cmp.Or(old, &cluster.Policy{}).Spec.HostPaths
-		}
-
 		switch {
 		case exists && reflect.DeepEqual(old.Spec, spec):
 			return nil
@@ -61,11 +57,6 @@ func (c *Control) PutPolicy(ctx context.Context, req shoalapi.PolicyRequest) err
 
 		if err := policy.CheckNew(tx.Snapshot, &spec); err != nil {
 			return err
-		}
-		if len(spec.HostPaths) > 0 {
-			if err := tx.RequireLevel(cluster.HostPathFeature.Level, cluster.HostPathFeature.Name); err != nil {
-				return err
-			}
 		}
 
 		if exists {
@@ -77,7 +68,7 @@ func (c *Control) PutPolicy(ctx context.Context, req shoalapi.PolicyRequest) err
 		}
 
 		tx.Write(store.Create(&cluster.Policy{Spec: spec}))
-		return tx.RequireLevel(cluster.Level5, "a policy")
+		return nil
 	})
 }
 

@@ -20,9 +20,8 @@ const fivePIDs = `"Default":{"Pids":1},"Total":{"Pids":5}`
 // newPolicySwarm adds the workers w1 and w2, of which w2 has an older version.
 func newPolicySwarm(t *testing.T) *twoStacks {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 
-	for name, level := range map[string]int{"w1": cluster.Level5, "w2": cluster.Level4} {
+	for name, level := range map[string]int{"w1": cluster.Level, "w2": cluster.Level} {
 		n := &cluster.Node{Level: level}
 		n.ID, n.Description.Hostname = name, name
 		n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}
@@ -112,11 +111,6 @@ func TestAWrongPolicyChangesNothing(t *testing.T) {
 	w.wantOutcome("changed meanwhile", func() error { return w.PutPolicy(w.root, stale) })
 	w.want(w.PutPolicy(w.anna, stale), "admin role")
 	w.want(w.RemovePolicy(w.anna, "shop*"), "admin role")
-}
-
-func TestAPolicyWaitsForOlderManagers(t *testing.T) {
-	w := newTwoStacks(t)
-	w.wantOutcome("a policy", func() error { return w.setPolicy(fivePIDs) })
 }
 
 func TestWhatAPolicyAdmits(t *testing.T) {
@@ -265,11 +259,11 @@ func TestBuildsAreUnderThePolicy(t *testing.T) {
 
 	builders, err := w.Builders(w.root, "shop", nil)
 	w.want(err, "")
-	if got := fmt.Sprint(builders.Nodes["linux/amd64"]); got != "[{w1 w1 true}]" {
-		t.Errorf("got the builders %s, want w1", got)
+	if got := fmt.Sprint(builders.Nodes["linux/amd64"]); got != "[{w1 w1} {w2 w2}]" {
+		t.Errorf("got the builders %s, want w1 and w2", got)
 	}
 
-	for node, want := range map[string]string{"node1id": "allows no build", "w2": "newer version", "w1": ""} {
+	for node, want := range map[string]string{"node1id": "allows no build", "w1": ""} {
 		w.wantOutcome(want, func() error { return errorOf(w.ConfineBuild(w.root, node, "shop")) })
 	}
 	for stack, want := range map[string]string{"shop": "public", "bank": ""} {

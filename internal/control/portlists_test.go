@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
@@ -37,16 +35,6 @@ func TestAnOpenDatabaseGetsAWarning(t *testing.T) {
 		created, err := w.CreateService(w.root, db, control.UpdateOptions{})
 		if err != nil || strings.Contains(fmt.Sprint(created.Warnings), "PostgreSQL's port") != tt.want {
 			t.Errorf("%+v: got %v, %v", tt, created, err)
-		}
-	}
-}
-
-func TestListsNeedNewManagers(t *testing.T) {
-	for _, key := range []string{cluster.LabelPublishFrom, cluster.LabelEgress} {
-		w := newSwarmWithOldNode(t, swarm.NodeRoleManager)
-		err := w.deploy(w.root, "shop_web", label(key, "none"))
-		if want := key + " needs a newer version"; err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
 		}
 	}
 }

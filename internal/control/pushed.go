@@ -41,10 +41,6 @@ func (c *Control) PushImage(ctx context.Context, p Push) error {
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		if err := tx.RequireLevel(cluster.Level4, imageFeature); err != nil {
-			return err
-		}
-
 		img := newImage(&p.Image, p.Node)
 		img.Names = []string{p.Name}
 		img.Stack = cluster.StackOfImageName(p.Name)

@@ -21,7 +21,6 @@ const listener = "ops.example.org:8443"
 // newPushSwarm returns a swarm whose team's listener is [listener], and the context of an operator of shop.
 func newPushSwarm(t *testing.T) (*imageSwarm, context.Context) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	console := &cluster.Console{ID: cluster.SingletonID, Enabled: true, ServesAPI: true}
 	console.Spec.Host, console.Spec.Port = "ops.example.org", 8443
 	w.put(store.Create(console))

@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// Docker's client and that of 0.2.0 know no readings. Their deploy drops [cluster.LabelReading], and turns what has
-// become of a relative bind into a bind of a path on their own machine.
+// Docker's client knows no modes. Its deploy drops [cluster.LabelReading], and turns what has
+// become of a relative bind into a bind of a path on its own machine.
 
 func losesReading(s, old *cluster.Service) bool {
 	return old != nil && old.Spec.Labels[cluster.LabelReading] != "" && s.Spec.Labels[cluster.LabelReading] == ""
@@ -30,7 +30,7 @@ func checkReadingKept(s, old *cluster.Service) error {
 		for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
 			if m.Type == mount.TypeBind && path.Clean(m.Target) == path.Clean(was.Target) {
 				return refusal("%s has its data in the volume %s, which a bind of %s would not show: "+
-					"deploy with 'shoal deploy' of version 0.3 or later, or name that volume",
+					"deploy with 'shoal deploy', or name that volume",
 					s.Spec.Name, was.Source, m.Source)
 			}
 		}
@@ -45,6 +45,6 @@ func readingWarnings(s, old *cluster.Service) []string {
 		return nil
 	}
 	return []string{fmt.Sprintf("%s leaves the compatibility mode compose: ./ files are not copied, "+
-		"and container_name, links and security_opt are ignored; to undo that, deploy with --reading compose",
+		"and container_name, links and security_opt are ignored; to undo that, deploy with --mode compose",
 		s.Spec.Name)}
 }

@@ -56,7 +56,7 @@ func findReceiver(snap *store.Snapshot, ref string) (*cluster.Receiver, error) {
 // CreateReceiver adds a receiver and returns its ID.
 func (c *Control) CreateReceiver(ctx context.Context, spec cluster.ReceiverSpec) (string, error) {
 	id, claim := once.RecordID(ctx), cluster.ClaimName(cluster.KindReceiver, spec.Name)
-	return id, c.writeReceiver(ctx, &spec, func(tx *store.Tx) error {
+	return id, c.Write(ctx, func(tx *store.Tx) error {
 		if _, ok := store.Get[*cluster.Claim](tx.Snapshot, claim); ok {
 			return errdefs.ErrAlreadyExists.WithMessage(
 				"receiver " + spec.Name + " already exists: change it with 'shoal alert receiver update'")
@@ -73,7 +73,7 @@ func (c *Control) CreateReceiver(ctx context.Context, spec cluster.ReceiverSpec)
 
 // UpdateReceiver replaces a receiver's settings. Its queued notices are kept.
 func (c *Control) UpdateReceiver(ctx context.Context, ref string, spec cluster.ReceiverSpec) error {
-	return c.writeReceiver(ctx, &spec, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		old, err := findReceiver(tx.Snapshot, ref)
 		if err != nil {
 			return err
@@ -87,13 +87,6 @@ func (c *Control) UpdateReceiver(ctx context.Context, ref string, spec cluster.R
 		tx.Write(store.PutSpec(&r))
 		return checkReceiver(tx, &spec)
 	})
-}
-
-func (c *Control) writeReceiver(ctx context.Context, spec *cluster.ReceiverSpec, write func(*store.Tx) error) error {
-	if spec.FeatureLevel() == cluster.Level3 {
-		return c.writeAlertSettings(ctx, write)
-	}
-	return c.writeAtLevel(ctx, spec.FeatureLevel(), "a mail server with a scheme, or a sender with a name,", write)
 }
 
 // checkReceiver validates the settings, and makes the transaction conflict with a removal of their secret.
@@ -113,7 +106,7 @@ func checkReceiver(tx *store.Tx, spec *cluster.ReceiverSpec) error {
 
 // RemoveReceiver removes a receiver. The alert planner drops its queued notices.
 func (c *Control) RemoveReceiver(ctx context.Context, ref string) error {
-	return c.writeAlertSettings(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		r, err := findReceiver(tx.Snapshot, ref)
 		if err != nil {
 			return err

@@ -142,7 +142,7 @@ func writeRegistryLogin(tx *store.Tx, login *cluster.RegistryLogin) error {
 	}
 
 	tx.Write(store.Create(login.Clone()))
-	return tx.RequireLevel(cluster.Level4, "a registry login of the swarm")
+	return nil
 }
 
 // RemoveRegistryLogin removes the login with the spec's prefix and stack, and returns it as it was. Tasks that run are

@@ -57,17 +57,6 @@ var shopLogin = cluster.RegistryLoginSpec{Prefix: "r.test/acme", Stack: "shop*",
 func newControlWithLogin(t *testing.T) (*control.Control, *store.Store, *privateRegistry) {
 	reg := &privateRegistry{}
 	c, s := controltest.New(t, reg)
-	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		n, _ := store.Get[*cluster.Node](tx.Snapshot, "node1id")
-		n = cluster.ShallowCopy(n)
-		n.Level = cluster.Level
-		tx.Write(store.PutState(n))
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
 	if err := c.PutRegistryLogin(withGrant(t, "admin"), shopLogin, "canary1"); err != nil {
 		t.Fatal(err)
 	}
@@ -80,9 +69,6 @@ func withGrant(t *testing.T, grant cluster.Grant) context.Context {
 
 func TestRegistryLogins(t *testing.T) {
 	c, s, reg := newControlWithLogin(t)
-	if level := s.Snapshot().Swarm().FeatureLevel(); level != cluster.Level4 {
-		t.Errorf("the swarm has level %d", level)
-	}
 
 	admin := withGrant(t, "admin")
 	for _, tc := range []struct{ prefix, stack, user, password, want string }{
@@ -122,7 +108,7 @@ func TestRegistryLogins(t *testing.T) {
 	removed, err := c.RemoveRegistryLogin(admin, shopLogin)
 	entries := slices.Collect(store.List[*cluster.Audit](s.Snapshot()))
 	shown, _ := json.Marshal([]any{listed, removed, entries})
-	if err != nil || len(listed) != 1 || len(entries) != 4 || strings.Contains(string(shown), "canary") {
+	if err != nil || len(listed) != 1 || len(entries) != 3 || strings.Contains(string(shown), "canary") {
 		t.Errorf("got %s and %v, want a login, and entries for it and the level, without a password", shown, err)
 	}
 }

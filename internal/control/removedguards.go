@@ -21,7 +21,7 @@ const maxGuardsSize = 256 << 10
 // Docker's client cannot show a warning for a removal, and a refusal would break `docker stack rm`.
 func (m *Manager) trackGuards(tx *store.Tx) error {
 	edge, exists := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID)
-	if !exists || !tx.ManagersSupport(cluster.Level8) {
+	if !exists {
 		return nil
 	}
 

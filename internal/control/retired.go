@@ -48,10 +48,6 @@ func (v FileVersion) digest(data []byte) string {
 
 // nextLineage returns the lineage of the version with the given content that supersedes v.
 func (v FileVersion) nextLineage(snap *store.Snapshot, madeBy string, data []byte) cluster.Lineage {
-	if !snap.ManagersSupport(cluster.Level4) {
-		return cluster.Lineage{}
-	}
-
 	retired := v.retiredDigests(snap)
 	if madeBy == cluster.MadeByRotate {
 		// What a stack's file had stays in front, so that no number of rotations pushes it out.

@@ -17,7 +17,7 @@ func TestDeployDoesNotUndoARotation(t *testing.T) {
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		manager, _ := store.Get[*cluster.Node](tx.Snapshot, "node1id")
 		manager = manager.Clone().(*cluster.Node)
-		manager.Level = cluster.Level4
+		manager.Level = cluster.Level
 		tx.Write(store.PutBoth(manager))
 		return nil
 	}); err != nil {
@@ -75,7 +75,7 @@ func TestDeployDoesNotUndoARotation(t *testing.T) {
 	}
 }
 
-// The fixture's manager has an older version, so no lineage is recorded.
+// Version 0.2.0 has recorded no lineage.
 func TestRevisionTellsOfARotationWithoutLineage(t *testing.T) {
 	c, s := controltest.New(t, fakeRegistry{})
 	spec := swarm.SecretSpec{Data: []byte("old")}
@@ -95,8 +95,12 @@ func TestRevisionTellsOfARotationWithoutLineage(t *testing.T) {
 	}
 
 	latest, _ := s.Snapshot().SecretByName("s_pw")
-	err = c.UpdateSecret(t.Context(), latest.ID, latest.Version.Index, spec)
-	if !errdefs.IsFailedPrecondition(err) || latest.Lineage.MadeBy != "" {
-		t.Errorf("got %v with lineage %+v, want a refusal without one", err, latest.Lineage)
+	latest = cluster.ShallowCopy(latest)
+	latest.Lineage = cluster.Lineage{}
+	writeChanges(t, s, store.PutBoth(latest))
+
+	latest, _ = s.Snapshot().SecretByName("s_pw")
+	if err := c.UpdateSecret(t.Context(), latest.ID, latest.Version.Index, spec); !errdefs.IsFailedPrecondition(err) {
+		t.Errorf("got %v, want a refusal", err)
 	}
 }

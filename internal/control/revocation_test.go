@@ -29,7 +29,7 @@ type leavers struct {
 
 func newLeavers(t *testing.T) *leavers {
 	w := &leavers{t: t, root: roles.WithPerson(t.Context(), roles.Admin("root", "socket"))}
-	w.Control, w.store = newSwarmWithCA(t, cluster.Level)
+	w.Control, w.store = newSwarmWithCA(t)
 	w.must(w.ServeConsole(w.root, cluster.ConsoleSpec{Host: "console.test", SelfSigned: true}))
 	return w
 }

@@ -115,7 +115,7 @@ func TestAFullNodeKeepsItsOwnTasksGoing(t *testing.T) {
 	r.deploy("other", 1)
 	r.want("web.1=2")
 
-	r.Node("c", func(n *cluster.Node) { n.Level = cluster.Level })
+	r.Node("c")
 	r.deploy("web", 3)
 	if got := r.task("web.1").NodeID; got != "c" {
 		t.Errorf("the task went to %s, want the node with room", got)

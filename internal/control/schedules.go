@@ -143,14 +143,3 @@ func inspectSchedule(s *cluster.Service) *shoalapi.JobSchedule {
 
 	return j
 }
-
-// checkSpelling refuses a time in a label that an older manager could not read, and would ignore when it leads.
-func checkSpelling(snap *store.Snapshot, s *cluster.Service) error {
-	switch level := cluster.SpellingLevel(&s.Spec); level {
-	case cluster.Level6:
-		return snap.CheckLevel(level, cluster.LabelFreeze+" above 20s")
-	case cluster.Level4:
-		return snap.CheckLevel(level, "Sunday as 7, CRON_TZ, or a duration in days or as 'never'")
-	}
-	return nil
-}

@@ -12,8 +12,6 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const factorFeature = "a second factor"
-
 // ResetSecondFactor removes a user's second factor and sessions. The password stays.
 func (c *Control) ResetSecondFactor(ctx context.Context, r cluster.AccountRequest) error {
 	return c.editAccount(ctx, r.Name, func(tx *store.Tx, a *cluster.Account) error {
@@ -43,9 +41,6 @@ func (c *Control) SetSecondFactorPolicy(ctx context.Context, policy cluster.Seco
 		if stored.RequiresSecondFactor == policy.Required {
 			return nil
 		}
-		if err := tx.RequireLevel(cluster.Level7, factorFeature); err != nil {
-			return err
-		}
 
 		settings := cluster.ShallowCopy(stored)
 		settings.RequiresSecondFactor = policy.Required
@@ -71,7 +66,7 @@ func signOutUsersWithoutFactor(tx *store.Tx) {
 }
 
 // applyFactorUse stores in a what a sign-in has done with its second factor. It refuses a sign-in that has skipped the
-// factor, as that of an older manager would.
+// factor.
 func applyFactorUse(tx *store.Tx, a *cluster.Account, r cluster.SignIn) error {
 	skipsFactor := a.SecondFactor != nil && r.FactorUse == ""
 	endsWithoutFactor := r.SecondFactor == nil || r.FactorUse == ""
@@ -84,7 +79,7 @@ func applyFactorUse(tx *store.Tx, a *cluster.Account, r cluster.SignIn) error {
 	}
 
 	a.SecondFactor = r.SecondFactor
-	return tx.RequireLevel(cluster.Level7, factorFeature)
+	return nil
 }
 
 // describeFactorUse returns the words for the audit log, or "" for a sign-in without a second factor.

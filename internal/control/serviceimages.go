@@ -69,7 +69,7 @@ func mayBeLocal(snap *store.Snapshot, ref string) bool {
 		return false
 	}
 
-	return cluster.IsSwarmImage(ref) || snap.Swarm().SharesImages() && snap.ManagersSupport(cluster.Level4)
+	return cluster.IsSwarmImage(ref) || snap.Swarm().SharesImages()
 }
 
 // withoutPort returns the repository of a reference as [engine.StoredImage] lists it.
@@ -208,19 +208,7 @@ func IsRebuiltTag(snap *store.Snapshot, image string) bool {
 func shareLocalImage(tx *store.Tx, l localImage, isNewToService bool) (notice string, err error) {
 	name := l.record.Names[0]
 	if cluster.IsSwarmImage(name) {
-		if err := tx.RequireLevel(cluster.Level4, imageFeature); err != nil {
-			return "", err
-		}
 		return "", putImage(tx, l.record, time.Time{})
-	}
-
-	tx.TakeLevel(cluster.Level4)
-	if !tx.HasLevel(cluster.Level4) {
-		if !isNewToService {
-			return "", nil
-		}
-		return fmt.Sprintf("%s is in no registry: nodes that lack it get the one of %s "+
-			"only after 'shoal swarm finish-upgrade'.", name, l.node), nil
 	}
 
 	if had, ok := tx.ImageByRef(name); isNewToService || !ok || had.ID != l.record.ID {

@@ -48,7 +48,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 		}
 
 		api := s.Service // a shallow copy suffices: the list is only encoded
-		showDefaults(snap, &api)
+		showDefaults(&api)
 		showEffectiveReplicas(&api, s)
 		showFinalStatus(&api, snap, s)
 		if status {
@@ -74,11 +74,11 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	}
 
 	out := s.Clone().(*cluster.Service).Service
-	showDefaults(snap, &out)
+	showDefaults(&out)
 	showEffectiveReplicas(&out, s)
 	showFinalStatus(&out, snap, s)
 	if insertDefaults {
-		showAllDefaults(snap, &out.Spec)
+		setAllDefaults(&out.Spec)
 	}
 
 	return new(visible.To(ctx).Service(out)), nil
@@ -266,21 +266,15 @@ func (m *Manager) createService(
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := requireEdgeLevel(tx, s); err != nil {
+		if err := checkSignInLabel(tx.Snapshot, s, nil); err != nil {
 			return err
 		}
-		if err := requireTemplateLevel(tx, s, nil); err != nil {
-			return err
-		}
-		if err := requireTagLevel(tx, s, nil); err != nil {
+		if err := checkSleepLabel(s); err != nil {
 			return err
 		}
 
 		notices, err = m.useImages(ctx, tx, s, nil, found.local)
 		if err != nil {
-			return err
-		}
-		if err := checkSpelling(tx.Snapshot, s); err != nil {
 			return err
 		}
 		if err := applyDataPolicy(tx, s, nil); err != nil {
@@ -296,11 +290,7 @@ func (m *Manager) createService(
 			}
 		}
 
-		if tx.MayTakeLevel(cluster.Level3) && tx.HasZones() {
-			tx.TakeLevel(cluster.Level3)
-		}
-
-		s.SpreadZones = tx.HasLevel(cluster.Level3)
+		s.SpreadZones = true
 		setUpdateState(tx, s, nil, transition.Request{Back: opts.Back, Now: m.Store.Now()})
 		tx.Write(store.Create(s.Clone()))
 		tx.Write(store.Create(&cluster.Claim{

@@ -244,19 +244,10 @@ func (m *Manager) updateService(
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := requireEdgeLevel(tx, s); err != nil {
+		if err := checkSignInLabel(tx.Snapshot, s, old); err != nil {
 			return err
 		}
-		if err := requireTemplateLevel(tx, s, old); err != nil {
-			return err
-		}
-		if err := requireTagLevel(tx, s, old); err != nil {
-			return err
-		}
-		if err := checkAdoption(tx.Snapshot, s, old); err != nil && !rollback {
-			return err
-		}
-		if err := checkOlderNodes(tx.Snapshot, s, old); err != nil && !rollback {
+		if err := checkSleepLabel(s); err != nil {
 			return err
 		}
 		if err := checkReadingKept(s, old); err != nil && !rollback {
@@ -272,9 +263,6 @@ func (m *Manager) updateService(
 			warnings = append(warnings, warnOfRebuiltTag(tx.Snapshot, s, old)...)
 		}
 
-		if err := checkSpelling(tx.Snapshot, s); err != nil {
-			return err
-		}
 		if err := applyDataPolicy(tx, s, old); err != nil {
 			return err
 		}

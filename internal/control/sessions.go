@@ -59,10 +59,6 @@ func startBrowserSession(tx *store.Tx, r cluster.SignIn, now time.Time) error {
 		details = append(details, describeFactorUse(r))
 	}
 
-	if !tx.ManagersSupport(cluster.Level7) {
-		session.SiteKey = ""
-	}
-
 	session.EndsAt = now.Add(session.Lifetime())
 	tx.Write(store.Create(&session))
 	auditSignIn(tx, &session, strings.Join(details, "; "))

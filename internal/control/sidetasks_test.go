@@ -151,7 +151,7 @@ func TestAMoveWaitsForTheStepOnItsVolume(t *testing.T) {
 func TestNoPlainTagIsTakenWithoutSharing(t *testing.T) {
 	w := newImageSwarm(t)
 	sw := *w.store.Snapshot().Swarm()
-	sw.Level, sw.Spec.Labels = cluster.Level4, map[string]string{cluster.LabelShareImages: "false"}
+	sw.Level, sw.Spec.Labels = cluster.Level, map[string]string{cluster.LabelShareImages: "false"}
 	w.put(store.PutBoth(&sw))
 
 	w.build("node1id", "app:1", "plain", "amd64")
@@ -164,7 +164,6 @@ func TestNoPlainTagIsTakenWithoutSharing(t *testing.T) {
 
 func TestARollbackSaysThatAPlainTagStaysRebuilt(t *testing.T) {
 	w := newImageSwarm(t)
-	w.finishUpgrade()
 	for i, content := range []string{"first", "first", "second"} {
 		w.build("node1id", "app:1", content, "amd64")
 		w.want(w.deploy(w.root, "shop_web", withImage("app:1")), "")

@@ -9,34 +9,23 @@ import (
 	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/edge/routes"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
-// requireSignInLevel must precede the write of a service. It refuses a new [cluster.LabelSignIn] that would have no
-// effect. old may be nil.
-func requireSignInLevel(tx *store.Tx, s, old *cluster.Service) error {
-	if !cluster.RequiresSignIn(s.Spec.Labels) {
+// checkSignInLabel refuses a new [cluster.LabelSignIn] that would have no effect, because another proxy that reads
+// Traefik's labels would let everybody in. old may be nil.
+func checkSignInLabel(snap *store.Snapshot, s, old *cluster.Service) error {
+	if !cluster.RequiresSignIn(s.Spec.Labels) || snap.Edge() != nil {
 		return nil
 	}
 
-	// An older edge may stay: it keeps the open paths closed.
-	if f := cluster.FindSignInExceptionFeature(&s.Spec); f.Level > 0 {
-		if err := tx.RequireLevel(f.Level, f.Name); err != nil {
-			return err
-		}
-	}
-
-	// What a service had before must be able to come back, also after an edge of an older version has joined.
+	// What a service had before must be able to come back.
 	hadSignIn := old != nil && (cluster.RequiresSignIn(old.Spec.Labels) ||
 		(old.PreviousSpec != nil && cluster.RequiresSignIn(old.PreviousSpec.Labels)))
-	switch {
-	case hadSignIn:
-		return tx.RequireLevel(cluster.SignInFeature.Level, cluster.SignInFeature.Name)
-	case tx.Edge() == nil: // another proxy that reads Traefik's labels would let everybody in
-		return refusal("service %s has the label %s, which only the edge obeys: run 'shoal edge enable'",
-			s.Spec.Name, cluster.LabelSignIn)
+	if hadSignIn {
+		return nil
 	}
-	return RequireLevelOfEdges(tx, cluster.SignInFeature.Level, cluster.SignInFeature.Name)
+	return refusal("service %s has the label %s, which only the edge obeys: run 'shoal edge enable'",
+		s.Spec.Name, cluster.LabelSignIn)
 }
 
 // checkSignInBypass refuses a write that adds a port around a service's sign-in. old may be nil.
@@ -50,15 +39,6 @@ func checkSignInBypass(snap *store.Snapshot, s, old *cluster.Service, opts Updat
 		return doors.CheckSignIn(snap, nil, &s.Spec)
 	}
 	return doors.CheckSignIn(snap, &old.Spec, &s.Spec)
-}
-
-// RequireLevelOfEdges raises the swarm's level, or names the managers and the nodes of the enabled edge that are too
-// old for the feature.
-func RequireLevelOfEdges(tx *store.Tx, level int, feature string) error {
-	if tx.Edge() == nil {
-		return tx.RequireLevel(level, feature)
-	}
-	return requireExtendedEdge(tx, &tx.Edge().Spec, level, feature)
 }
 
 // signInWarnings names the routes of a service at which nobody can sign in, since their host has no HTTPS.
@@ -101,15 +81,5 @@ func openPathWarnings(snap *store.Snapshot, table routes.Table, s *cluster.Servi
 		}
 	}
 
-	var older []string
-	for n := range store.List[*cluster.Node](snap) {
-		if snap.Edge().Spec.RunsOn(n) && n.FeatureLevel() < cluster.Level8 {
-			older = append(older, n.Description.Hostname)
-		}
-	}
-	if len(older) > 0 {
-		slices.Sort(older)
-		warn("on " + text.ListSome(older, 3) + ": run 'shoal upgrade'")
-	}
 	return warnings
 }

@@ -16,7 +16,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/registryauth"
 	"shoal.dev/shoal/internal/monitor/status"
-	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // ImageVolumes holds the paths that a service's image declares as volumes.
@@ -45,7 +44,7 @@ func (c *Control) FindImageVolumes(
 	}
 
 	// An unchanged service stays so, whoever answers today, and needs no registry.
-	if hasImage && hasDigest(image) && cluster.BehaviorOf(old.Spec.Labels).FindsImageVolumes &&
+	if hasImage && hasDigest(image) && cluster.IsComposeMode(old.Spec.Labels) &&
 		cluster.WantsSlotVolumes(&old.Spec) && slices.Equal(namedTargets(&old.Spec), namedTargets(&s.Spec)) {
 		present.Missed = m.findMissedVolumes(ctx, snap, old)
 		return present
@@ -63,7 +62,7 @@ func (c *Control) FindImageVolumes(
 	}
 
 	for _, id := range nodes {
-		if n, ok := snap.Node(id); ok && n.FeatureLevel() >= cluster.Level5 {
+		if n, ok := snap.Node(id); ok {
 			if stored, err := m.findImageOn(ctx, n, ref); err == nil {
 				return ImageVolumes{Paths: stored.Volumes}
 			}
@@ -89,7 +88,7 @@ func (c *Control) FindImageVolumes(
 // stays in the compatibility mode "swarm". It asks only a node that runs the service. old may be nil.
 func (m *Manager) FindTransientVolumes(ctx context.Context, spec *swarm.ServiceSpec, old *cluster.Service) []string {
 	isDisposable := old == nil || cluster.IsJob(&old.Spec) || spec.Labels[cluster.LabelData] == cluster.DataAny
-	if isDisposable || cluster.BehaviorOf(spec.Labels).KeepsAnonymousVolumes {
+	if isDisposable || cluster.IsComposeMode(spec.Labels) {
 		return nil
 	}
 	return slices.DeleteFunc(m.findMissedVolumes(ctx, m.Store.Snapshot(), old), isAmong(namedTargets(spec)))
@@ -155,21 +154,4 @@ func namedTargets(spec *swarm.ServiceSpec) (targets []string) {
 	}
 	slices.Sort(targets)
 	return targets
-}
-
-// checkAdoption refuses a new slot volume while a task runs on a node that would not give it the task's data.
-func checkAdoption(snap *store.Snapshot, s, old *cluster.Service) error {
-	had := cluster.SlotVolumePaths(old.Spec.Name, &old.Spec.TaskTemplate)
-	added := slices.DeleteFunc(cluster.SlotVolumePaths(s.Spec.Name, &s.Spec.TaskTemplate), isAmong(had))
-	if len(added) == 0 {
-		return nil
-	}
-
-	for t := range snap.TasksByService(s.ID) {
-		if n, ok := snap.Node(t.NodeID); ok && homes.IsLive(t) && n.FeatureLevel() < cluster.Level5 {
-			return refusal("%s would lose the data in %s, since %s has an older version of Shoal: upgrade that node first",
-				s.Spec.Name, added[0], nodeName(n))
-		}
-	}
-	return nil
 }

@@ -44,8 +44,7 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		return err
 	}
 
-	floating, err := m.checkFloatingAddresses(spec)
-	if err != nil {
+	if err := m.checkFloatingAddresses(spec); err != nil {
 		return err
 	}
 
@@ -54,7 +53,7 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 		if old == nil || old.Version.Index != version {
 			return errOutOfSequence()
 		}
-		if err := checkSwarmDataLabel(tx.Snapshot, spec.Labels); err != nil {
+		if err := checkDataLabel(spec.Labels); err != nil {
 			return err
 		}
 
@@ -71,13 +70,6 @@ func (c *Control) UpdateSwarm(ctx context.Context, version uint64, spec swarm.Sp
 
 		if err := updateEncryption(tx, old, s); err != nil {
 			return err
-		}
-
-		if len(floating) > 0 { // not RequireLevel, which would write this record too
-			if err := tx.CheckLevel(cluster.Level3, "a floating address"); err != nil {
-				return err
-			}
-			s.Level = max(s.Level, cluster.Level3)
 		}
 
 		if rotate.WorkerToken {

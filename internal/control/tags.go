@@ -29,15 +29,6 @@ func (c *Control) LookUpTag(ctx context.Context, snap *store.Snapshot, s *cluste
 	return found.String(), err
 }
 
-// requireTagLevel must precede the write of a service. A label that an older manager has stored asks for nothing while
-// it stays. old may be nil.
-func requireTagLevel(tx *store.Tx, s, old *cluster.Service) error {
-	if !cluster.FollowsTag(&s.Spec) || old != nil && cluster.FollowsTag(&old.Spec) {
-		return nil
-	}
-	return tx.RequireLevel(cluster.Level4, "the label "+cluster.LabelImageCheck)
-}
-
 // updateTagStatus sets the status with which an update is stored.
 func updateTagStatus(tx *store.Tx, s, old *cluster.Service, opts UpdateOptions) {
 	tag, _ := cluster.SplitDigest(currentImage(s))
@@ -52,7 +43,7 @@ func updateTagStatus(tx *store.Tx, s, old *cluster.Service, opts UpdateOptions) 
 		s.Tag = &status
 	}
 
-	if opts.Back.GoesBack() && tx.HasLevel(cluster.Level4) {
+	if opts.Back.GoesBack() {
 		s.NoteRollback(&old.Spec)
 	}
 }

@@ -38,7 +38,7 @@ func (c *Control) CreateToken(ctx context.Context, r cluster.TokenRequest) error
 		if err := requireListenerAPI(tx); err != nil {
 			return err
 		}
-		if err := setGrants(tx, a, r.Roles); err != nil {
+		if err := setGrants(a, r.Roles); err != nil {
 			return err
 		}
 		if _, taken := store.Get[*cluster.Session](tx.Snapshot, r.SessionID); taken {
@@ -61,12 +61,8 @@ func (c *Control) CreateToken(ctx context.Context, r cluster.TokenRequest) error
 	})
 }
 
-// requireListenerAPI raises the level for a bearer's records, or says why no bearer would be served.
+// requireListenerAPI returns an error if no bearer would be served.
 func requireListenerAPI(tx *store.Tx) error {
-	if err := tx.RequireLevel(cluster.Level4, "a token"); err != nil {
-		return err
-	}
-
 	switch settings := tx.Console(); {
 	case settings == nil:
 		return invalidArgument("tokens need the remote API, which is off:\nrun 'shoal console serve --self-signed', " +

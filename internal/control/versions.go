@@ -402,7 +402,7 @@ func updateReferences(tx *store.Tx, id string, find func(*swarm.ContainerSpec) [
 // and those of a migration that others await. It reports whether no task is left to replace.
 func spareRuns(tx *store.Tx, s, old *cluster.Service) bool {
 	runsOnce := !status.RestartsAlways(&s.Service) && !cluster.IsJob(&s.Spec)
-	if !cluster.BehaviorOf(s.Spec.Labels).SparesFinishedRuns || !runsOnce {
+	if !cluster.IsComposeMode(s.Spec.Labels) || !runsOnce {
 		return false
 	}
 

@@ -224,7 +224,7 @@ func (c *Control) beginMove(
 
 		_, stack := v.Subject()
 		isProtected := IsProtected(tx.Snapshot, stack) && !slices.Contains(req.Allow, shoalapi.AllowData)
-		move.NeedsCheckpoints = isProtected && source == cluster.SourceHome && tx.ManagersSupport(cluster.Level7)
+		move.NeedsCheckpoints = isProtected && source == cluster.SourceHome
 		move.To, move.Since = to.ID, m.Store.Now()
 		for _, change := range g.Begin(move) {
 			tx.Write(change)
@@ -290,10 +290,7 @@ func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) e
 			if err := v.Settings.Apply(req.Settings); err != nil {
 				return err
 			}
-			if err := requireVolumeLevel(tx, v.Settings); err != nil {
-				return err
-			}
-			if value, isSet := req.Settings[cluster.LabelCheckpoint]; isSet && tx.ManagersSupport(cluster.Level7) {
+			if value, isSet := req.Settings[cluster.LabelCheckpoint]; isSet {
 				v.HasCheckpointsOff = cluster.DeletesCheckpoints(value)
 			}
 			if err := checkBackupChange(tx.Snapshot, stored.Settings.Backup, v.Settings.Backup); err != nil {
@@ -335,17 +332,6 @@ func leaveOutOfBackups(view visible.View, tx *store.Tx, req cluster.VolumeReques
 	return len(found) > 0
 }
 
-// requireVolumeLevel keeps new settings from the managers that do not know them.
-func requireVolumeLevel(tx *store.Tx, settings cluster.VolumeSettings) error {
-	switch {
-	case settings.ShortLease() > 0:
-		return tx.RequireLevel(cluster.ShortLeaseFeature.Level, cluster.ShortLeaseFeature.Name)
-	case settings.Checkpoint > 0:
-		return tx.RequireLevel(cluster.Level6, "a checkpoint")
-	}
-	return nil
-}
-
 // AdoptVolume records a volume that was filled by hand. The request's slots go there, or else the first service to
 // mount its name. The record is dropped again if the node reports that it has no such volume.
 func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error {
@@ -376,9 +362,6 @@ func (c *Control) createVolume(ctx context.Context, req cluster.VolumeRequest, r
 		if homes.Load(tx.Snapshot).Occupies(n.ID, req.Volume) {
 			return errdefs.ErrAlreadyExists.WithMessage(
 				fmt.Sprintf("the swarm knows volume %s on %s already", req.Volume, nodeName(n)))
-		}
-		if err := tx.RequireLevel(cluster.Level3, "adopting a volume"); err != nil {
-			return err
 		}
 
 		if restore != nil {

@@ -26,7 +26,7 @@ func specWithVolume(name, source string, labels map[string]string) swarm.Service
 }
 
 func TestAnUpgradeChangesNobodysFailover(t *testing.T) {
-	c, s := newEdgeControl(t, cluster.Level)
+	c, s := newEdgeControl(t)
 	redeploy := func(spec swarm.ServiceSpec, wantFollow bool) {
 		t.Helper()
 		svc, _ := s.Snapshot().ServiceByName(spec.Name)
@@ -43,10 +43,13 @@ func TestAnUpgradeChangesNobodysFailover(t *testing.T) {
 
 	old := specWithVolume("old", "data", nil)
 	mustCreate(t, c, old)
-	if s.Snapshot().HasLevel(cluster.Level3) {
-		t.Fatal("a plain service closed the way back")
-	}
-	if err := c.FinishUpgrade(t.Context()); err != nil {
+	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		stored, _ := tx.ServiceByName("old")
+		stored = cluster.ShallowCopy(stored)
+		stored.DefaultData = "" // as 0.1.0 has stored it
+		tx.Write(store.PutSpec(stored))
+		return nil
+	}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -65,44 +68,15 @@ func TestAnUpgradeChangesNobodysFailover(t *testing.T) {
 	redeploy(old, true)
 }
 
-func TestANewSwarmTakesItsLevelAtTheFirstNeed(t *testing.T) {
-	for managers, want := range map[int]bool{cluster.Level3: true, cluster.Level2: false} {
-		c, s := newEdgeControl(t, managers)
-		if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
-			sw := *tx.Swarm()
-			sw.FounderLevel = cluster.Level3
-			tx.Write(store.PutSpec(&sw))
-			return nil
-		}); err != nil {
-			t.Fatal(err)
-		}
-
-		mustCreate(t, c, spec("db", 1))
-		if s.Snapshot().HasLevel(cluster.Level2) {
-			t.Fatal("a plain service bars older managers")
-		}
-
-		db, _ := s.Snapshot().ServiceByName("db")
-		withVolume := specWithVolume("db", "data", nil)
-		_, err := c.UpdateService(t.Context(), "db", db.Version.Index, withVolume, control.UpdateOptions{})
-		db, _ = s.Snapshot().ServiceByName("db")
-		if got := db.FollowsData(s.Snapshot().Swarm()); err != nil || got != want {
-			t.Errorf("with managers of level %d it follows its data: %v, %v", managers, got, err)
-		}
-	}
-}
-
 func TestRefusedDataLabels(t *testing.T) {
-	c, s := newEdgeControl(t, cluster.Level2)
+	c, s := newEdgeControl(t)
 	oneCopy := map[string]string{cluster.LabelCopies: "1"}
 	for want, spec := range map[string]swarm.ServiceSpec{
-		"must be follow or any":   labeledSpec("db", cluster.LabelData, "all"),
-		"upgrade or demote edge1": specWithVolume("db", "data", oneCopy),
-		"neither the node":        specWithVolume("db", "{{.Node.ID}}", oneCopy),
-		"a number from 0 to 8":    specWithVolume("db", "data", map[string]string{cluster.LabelCopies: "-1"}),
-		"a duration such as":      specWithVolume("db", "data", map[string]string{cluster.LabelEvery: "5"}),
-		"above 20s needs a newer": specWithVolume("db", "data", map[string]string{cluster.LabelFreeze: "1m"}),
-		"needs a volume replica":  specWithVolume("db", "data", map[string]string{cluster.LabelRecoverAfter: "5m"}),
+		"must be follow or any":  labeledSpec("db", cluster.LabelData, "all"),
+		"neither the node":       specWithVolume("db", "{{.Node.ID}}", oneCopy),
+		"a number from 0 to 8":   specWithVolume("db", "data", map[string]string{cluster.LabelCopies: "-1"}),
+		"a duration such as":     specWithVolume("db", "data", map[string]string{cluster.LabelEvery: "5"}),
+		"needs a volume replica": specWithVolume("db", "data", map[string]string{cluster.LabelRecoverAfter: "5m"}),
 	} {
 		before := s.Index()
 		_, err := c.CreateService(t.Context(), spec, control.UpdateOptions{})
@@ -114,7 +88,7 @@ func TestRefusedDataLabels(t *testing.T) {
 
 // newVolumeControl returns a swarm with the volumes a:data, b:data and dead:db, of which b has a copy.
 func newVolumeControl(t *testing.T) (*control.Control, *store.Store) {
-	c, s := newEdgeControl(t, cluster.Level)
+	c, s := newEdgeControl(t)
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		for id, state := range map[string]swarm.NodeState{"a": "ready", "b": "ready", "c": "ready", "dead": "down"} {
 			n := &cluster.Node{Level: cluster.Level}
@@ -225,7 +199,7 @@ func TestRecoveryRefusesCopiesOfDifferentMoments(t *testing.T) {
 }
 
 func TestLabelsWithoutEffectAreNamed(t *testing.T) {
-	c, _ := newEdgeControl(t, cluster.Level)
+	c, _ := newEdgeControl(t)
 	for want, spec := range map[string]swarm.ServiceSpec{
 		"put it on the volume":       labeledSpec("a", cluster.LabelCopies, "1"),
 		`"shoal.copy" has no effect`: specWithVolume("b", "data", map[string]string{"shoal.copy": "1"}),

@@ -24,7 +24,7 @@ func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.
 	return slices.Concat(policyWarnings(snap, s, old), listRouteWarnings(view, snap, s),
 		labelWarnings(s), fieldWarnings(s),
 		dataWarnings(view, snap, s, old), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
-		dnsWarnings(snap, s), addressWarnings(snap, s), olderNodeWarnings(snap, s, old), readingWarnings(s, old),
+		dnsWarnings(snap, s), addressWarnings(s), readingWarnings(s, old),
 		tagWarnings(s), canaryWarnings(snap, s, old), OpenDatabaseWarnings(snap, s), roomWarnings(snap, s),
 		secretWarnings(snap, s, old), unsupportedLimitWarnings(snap, s), hiddenHostWarnings(view, snap, s, old))
 }
@@ -88,7 +88,7 @@ func riskWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []str
 	}
 
 	sharesFiles := false
-	if cluster.BehaviorOf(s.Spec.Labels).SharesVolumes && homes.HasVolumes(&s.Spec.TaskTemplate) {
+	if cluster.IsComposeMode(s.Spec.Labels) && homes.HasVolumes(&s.Spec.TaskTemplate) {
 		// Replicas can also begin to share without scaling, as when they get a volume.
 		data := homes.Load(snap)
 		sharesFiles = data.SharesFiles(s) && homes.HasCommonVolume(s)
@@ -111,23 +111,12 @@ func riskWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []str
 }
 
 // addressWarnings names the labels for single ports that may leave a port open on more addresses than the user meant.
-func addressWarnings(snap *store.Snapshot, s *cluster.Service) (warnings []string) {
+func addressWarnings(s *cluster.Service) (warnings []string) {
 	publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated with the spec
-	used, unused := publishing.PortLabels(endpointSpec(s.Spec).Ports)
+	_, unused := publishing.PortLabels(endpointSpec(s.Spec).Ports)
 	for _, label := range unused {
 		warnings = append(warnings, fmt.Sprintf("label %s names no published port of service %s", label, s.Spec.Name))
 	}
-	if len(used) == 0 {
-		return warnings
-	}
-
-	for n := range store.List[*cluster.Node](snap) {
-		if n.FeatureLevel() < cluster.Level3 {
-			return append(warnings, fmt.Sprintf("label %s may be ignored until all nodes are upgraded, such as %s",
-				used[0], n.Description.Hostname))
-		}
-	}
-
 	return warnings
 }
 

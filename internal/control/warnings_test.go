@@ -12,15 +12,12 @@ import (
 
 func TestPortLabelsWithoutEffectGetAWarning(t *testing.T) {
 	for _, c := range []struct {
-		level       int
 		ports, want string
 	}{
-		{cluster.Level3, "81", ""},
-		{cluster.Level3, "18", "label shoal.publish.address.18 names no published port of service web"},
-		{cluster.Level1, "81",
-			"label shoal.publish.address.81 may be ignored until all nodes are upgraded, such as edge1"},
+		{"81", ""},
+		{"18", "label shoal.publish.address.18 names no published port of service web"},
 	} {
-		ctl, _ := newEdgeControl(t, c.level)
+		ctl, _ := newEdgeControl(t)
 		web := spec("web", 1, port(80, 80), port(81, 81))
 		web.Labels = map[string]string{cluster.LabelPublishAddress + "." + c.ports: "127.0.0.1"}
 
@@ -45,7 +42,7 @@ func TestRisksToDataGetAWarning(t *testing.T) {
 			s.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{NanoCPUs: 1e9}}
 		},
 	} {
-		ctl, _ := newEdgeControl(t, cluster.Level)
+		ctl, _ := newEdgeControl(t)
 		db := specWithVolume("db", "data", nil)
 		db.Labels = map[string]string{cluster.LabelData: cluster.DataFollow}
 		change(&db)

@@ -74,7 +74,7 @@ type Node struct {
 	// WireGuard is the node's WireGuard identity. It is zero unless [Ingress.NeedsWireGuard].
 	WireGuard WireGuardIdentity `json:"Seal,omitzero"`
 
-	// MTU is that of its uplink, or 0 if unknown. It belongs to [cluster.Level5], as do the fields below.
+	// MTU is that of its uplink, or 0 if unknown.
 	MTU int `json:",omitempty"`
 	// NAT is set for a node behind NAT, if [Ingress.NeedsWireGuard].
 	NAT cluster.NAT `json:"NAT,omitzero"`
@@ -90,8 +90,7 @@ type Endpoint struct {
 	Addr   netip.Addr
 	Addr6  netip.Addr `json:",omitzero"` // set on IPv6 networks; shares the MAC address of Addr
 	NodeID string
-	// Lost means that the task's node is down, so that other nodes reset their connections to it. Nodes below
-	// [cluster.Level4] ignore it.
+	// Lost means that the task's node is down, so that other nodes reset their connections to it.
 	Lost bool `json:",omitempty"`
 }
 
@@ -115,7 +114,7 @@ type Port struct {
 	Backends []Backend
 	// Publishing holds the port's load-balancing options, or nil for the defaults.
 	Publishing *cluster.Publishing `json:",omitempty"`
-	// Gap is that of the service, for a TCP port without backends. Nodes below [cluster.Level7] ignore it.
+	// Gap is that of the service, for a TCP port without backends.
 	Gap gap.Gap `json:",omitzero"`
 }
 

@@ -54,8 +54,6 @@ func (r *randomNetwork) drawService(i int) {
 	labels := map[string]string{cluster.LabelStack: []string{"shop", "shop", "shop", "blog", ""}[r.pick(5)]}
 	if r.pick(2) == 0 {
 		labels[cluster.LabelReading] = "compose"
-		labels[cluster.LabelCorrections] = cluster.Corrections
-		labels[cluster.LabelBehavior] = cluster.BehaviorVersion
 	}
 	if r.isRare(60) {
 		labels[cluster.LabelSleepAfter] = "1h"

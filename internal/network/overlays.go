@@ -36,10 +36,9 @@ type Overlay struct {
 	// VIPs are the services' virtual addresses, sorted by address.
 	VIPs []VIP `json:",omitempty"`
 	// TaskGaps are the addresses that a replica keeps from task to task, while connections to them wait. They are
-	// sorted. Nodes below [cluster.Level7] ignore them, and the gaps of VIPs.
+	// sorted.
 	TaskGaps []VIP `json:",omitempty"`
-	// Sleepers are the services that may sleep, and have a possible caller on the network. Nodes below
-	// [cluster.Level8] ignore them.
+	// Sleepers are the services that may sleep, and have a possible caller on the network.
 	Sleepers []Sleeper `json:",omitempty"`
 	// Names are the network's DNS names, in lower case and sorted. Some hold for one stack; see [Name.Scope].
 	Names []Name `json:",omitempty"`
@@ -74,8 +73,7 @@ type VIP struct {
 	Sticky bool `json:",omitempty"`
 	// Gap is set while new TCP connections wait, whether or not there are backends.
 	Gap gap.Gap `json:",omitzero"`
-	// OpenPorts are exempt from the gap, because a starting task listens on them. They are sorted. Nodes below
-	// [cluster.Level8] ignore them.
+	// OpenPorts are exempt from the gap, because a starting task listens on them. They are sorted.
 	OpenPorts []uint16 `json:",omitempty"`
 	// IsOfTask marks a task's address, as in [Overlay.TaskGaps]. Its connections are neither translated nor refused.
 	IsOfTask bool `json:",omitempty"`
@@ -370,7 +368,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 		// As under Compose, a task resolves before it is healthy: its health check may call its own service, or pass
 		// only after another service has connected and set it up.
 		isStarting := t.WantsToRun() && t.Status.State == swarm.TaskStateStarting
-		if isStarting && cluster.BehaviorOf(t.Labels).ResolvesWhileStarting {
+		if isStarting && cluster.IsComposeMode(t.Labels) {
 			ob.starting[t.ServiceID] = append(ob.starting[t.ServiceID], addrs...)
 			if t.HasListener() {
 				ob.listening[t.ServiceID] = append(ob.listening[t.ServiceID], t.Sockets)
@@ -391,7 +389,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 		}
 
 		ob.running[t.ServiceID] = append(ob.running[t.ServiceID], addrs...)
-		if t.Slot > 1 && cluster.BehaviorOf(t.Labels).KeepsAddress {
+		if t.Slot > 1 && cluster.IsComposeMode(t.Labels) {
 			ob.further[t.ServiceID] = append(ob.further[t.ServiceID], addrs...)
 		}
 
@@ -429,7 +427,7 @@ func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.Networ
 	ob.pointReplicaNamesAtVIPs(s, attachment, addrs)
 	if addrs == nil {
 		addrs = tasks
-	} else if cluster.BehaviorOf(s.Spec.Labels).KeepsAddress {
+	} else if cluster.IsComposeMode(s.Spec.Labels) {
 		addrs = withFixedAddress(addrs, cluster.FixedAddress(attachment), running)
 		ob.addFixedAddressGap(s, attachment)
 	}

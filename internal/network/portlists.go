@@ -1,8 +1,6 @@
 package network
 
 import (
-	"slices"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/reach"
 )
@@ -10,7 +8,7 @@ import (
 // HostPort names a port of a node, for the packages that know no records.
 type HostPort = cluster.HostPort
 
-// PortList says who may reach a port of a node. It belongs to [cluster.Level5].
+// PortList says who may reach a port of a node.
 type PortList struct {
 	Port HostPort
 	From reach.Sources
@@ -39,16 +37,4 @@ func (i *Ingress) PortLists() (lists []PortList) {
 		}
 	}
 	return lists
-}
-
-// WithoutListedPorts returns the mesh for a node below [cluster.Level5], which would open such ports to anyone. It
-// returns i, which may be nil, if no port has a list.
-func (i *Ingress) WithoutListedPorts() *Ingress {
-	if i == nil || !slices.ContainsFunc(i.Ports, Port.hasList) {
-		return i
-	}
-
-	out := *i
-	out.Ports = slices.DeleteFunc(slices.Clone(i.Ports), Port.hasList)
-	return &out
 }

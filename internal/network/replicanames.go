@@ -30,8 +30,8 @@ func (ob *overlayBuilder) addHostNames(t *cluster.Task, n *cluster.Node, addrs [
 	}
 
 	var lasting []string
-	behavior := cluster.BehaviorOf(t.Labels)
-	if stack := t.Labels[cluster.LabelStack]; behavior.HasContainerNames && t.Slot > 0 {
+	isCompose := cluster.IsComposeMode(t.Labels)
+	if stack := t.Labels[cluster.LabelStack]; isCompose && t.Slot > 0 {
 		name := stack + "-" + strings.TrimPrefix(t.ServiceName, stack+"_") + "-" + strconv.Itoa(t.Slot)
 		ob.addHostName(name, addrs)
 		lasting = append(lasting, name)
@@ -50,7 +50,7 @@ func (ob *overlayBuilder) addHostNames(t *cluster.Task, n *cluster.Node, addrs [
 		}
 	}
 
-	if behavior.IsComposeMode && !t.TakesVIP {
+	if isCompose && !t.TakesVIP {
 		for _, name := range lasting {
 			ob.replicas[t.ServiceID] = append(ob.replicas[t.ServiceID], replicaName{strings.ToLower(name), addrs})
 		}

@@ -9,8 +9,7 @@ import (
 // stackMark joins a name and a stack in a [Name]. No user's name can contain it, because those are in lower case.
 //
 // On a network that a stack shares with others, NAME@STACK:shop holds what NAME means within the stack shop, and
-// @STACK:shop the addresses of that stack's tasks. They are names, not fields, so that nodes and managers below
-// [cluster.Level6] pass them on unchanged.
+// @STACK:shop the addresses of that stack's tasks.
 const stackMark = "@STACK:"
 
 // Scope splits n into a name and the stack for whose tasks it holds, which is "" if it holds for all. If the name is

@@ -27,21 +27,6 @@ func (i *Ingress) SharedMTU() (shared int) {
 	return shared
 }
 
-// WithoutUplinks returns the mesh as a node below [cluster.Level5] reads it. i may be nil.
-func (i *Ingress) WithoutUplinks() *Ingress {
-	if i == nil {
-		return nil
-	}
-
-	out := *i
-	out.Nodes = slices.Clone(i.Nodes)
-	for j := range out.Nodes {
-		n := &out.Nodes[j]
-		n.MTU, n.NAT, n.IsRelay = 0, cluster.NAT{}, false
-	}
-	return &out
-}
-
 // IsBehindNAT reports whether other nodes must wait for n to call them.
 func (n Node) IsBehindNAT() bool { return n.NAT.Outer.IsValid() }
 
@@ -54,7 +39,7 @@ func (n Node) SharesRouterWith(o Node) bool {
 // kernel goes on forwarding while its daemon is stopped.
 func canRelay(n *cluster.Node) bool {
 	return n.Spec.Role == swarm.NodeRoleManager && !n.IsBehindNAT() && n.Status.State != swarm.NodeStateDown &&
-		n.FeatureLevel() >= cluster.Level5 && n.Encryption.Available()
+		n.Encryption.Available()
 }
 
 // Relays holds the nodes that forward for others, in the order of preference.

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/internal/node/manager"
 )
 
 // With autolock, the swarm's unlock key encrypts ("seals") RaftKey in each manager's state.json, and RaftKey encrypts
@@ -106,20 +107,10 @@ func (s *state) saveWithIdentity(dir string, id *pki.Identity) error {
 		}
 	}
 
-	// A crash during an earlier write may have left a plaintext key in a temporary file. The steps above have replaced
-	// those of this version; older versions used other names.
-	leftovers, err := filepath.Glob(filepath.Join(dir, ".node.pem.*"))
-	if err != nil {
-		return err
+	if len(s.UnlockKey) == 0 {
+		return nil
 	}
-
-	for _, f := range append(leftovers, statePath(dir)+".new") {
-		if err := durable.Remove(f); err != nil {
-			return err
-		}
-	}
-
-	return nil
+	return durable.Remove(filepath.Join(dir, manager.SavedStateFile)) // it has the swarm's keys in plain text
 }
 
 // switchRole updates the state and the files for a new role, whose certificate is id. It discards the Raft log and

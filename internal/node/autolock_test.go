@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/config"
 )
@@ -116,8 +117,9 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 						}
 					}
 
+					const tornKey = "node.pem" + durable.TempSuffix
 					if torn { // temporary files left by an interrupted write
-						for _, name := range []string{"state.json.new", ".node.pem.123"} {
+						for _, name := range []string{"state.json" + durable.TempSuffix, tornKey} {
 							if err := os.WriteFile(filepath.Join(m.dir, name), []byte(`{"RaftK`), 0o600); err != nil {
 								t.Fatal(err)
 							}
@@ -158,7 +160,7 @@ func TestACrashInTheMiddleOfALockLosesNothing(t *testing.T) {
 						t.Fatal(err)
 					}
 
-					if _, err := os.Stat(filepath.Join(m.dir, ".node.pem.123")); !errors.Is(err, fs.ErrNotExist) {
+					if _, err := os.Stat(filepath.Join(m.dir, tornKey)); !errors.Is(err, fs.ErrNotExist) {
 						t.Errorf("the crash's leftover file still exists: %v", err)
 					}
 

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/manager"
 )
@@ -33,7 +34,7 @@ func (n *localNode) Restore(ctx context.Context, r httpapi.RestoreRequest, backu
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	st, records, err := n.planFileRestore(r, backup)
+	st, records, err := n.planFileRestore(ctx, r, backup)
 	if err != nil {
 		return "", err
 	}
@@ -64,13 +65,15 @@ func (n *localNode) startRestored(ctx context.Context, st *state, records *store
 }
 
 // planFileRestore checks a request, and returns the manager's state and the records of the backup.
-func (n *localNode) planFileRestore(r httpapi.RestoreRequest, backup io.Reader) (*state, *store.Store, error) {
+func (n *localNode) planFileRestore(
+	ctx context.Context, r httpapi.RestoreRequest, backup io.Reader,
+) (*state, *store.Store, error) {
 	st, err := n.planRestoredState(r)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	records, err := store.ReadBackup(backup)
+	records, err := migrate.ReadBackup(ctx, backup)
 	if errors.Is(err, store.ErrInvalidBackup) {
 		return nil, nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	} else if err != nil {
@@ -145,8 +148,8 @@ func checkRestorable(backup *store.Snapshot) error {
 	}
 	if s.NeedsNewerVersion() {
 		return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
-			"the backup is of feature level %d and this version of shoald knows level %d: restore it with a newer one",
-			s.FeatureLevel(), cluster.Level))
+			"the backup is of level %d and this version of shoald knows level %d: restore it with a newer one",
+			s.Level, cluster.Level))
 	}
 	return nil
 }

@@ -165,11 +165,11 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 		}
 	}
 	node := func(id string) *cluster.Node {
-		n := &cluster.Node{}
+		n := &cluster.Node{Level: cluster.Level}
 		n.ID, n.Spec.Role, n.Status.State = id, swarm.NodeRoleWorker, swarm.NodeStateReady
 		return n
 	}
-	write(&cluster.Swarm{Epoch: 1}, node("n1"), node("n2"))
+	write(&cluster.Swarm{Epoch: 1, Level: cluster.Level}, node("n1"), node("n2"))
 
 	// Start its API and two nodes.
 	eng := fake.New()
@@ -242,7 +242,7 @@ func TestASecretIsNowhereToBeRead(t *testing.T) {
 	run(a.Run)
 	var sent syncBuffer
 	run(func(ctx context.Context) error {
-		resp, err := protocol.Open(ctx, other, protocol.PathSession, protocol.SessionRequest{})
+		resp, err := protocol.Open(ctx, other, protocol.PathSession, protocol.SessionRequest{Level: cluster.Level})
 		if err != nil {
 			return err
 		}

@@ -200,9 +200,8 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 		})
 	}
 
-	upgraded := snap.Swarm() != nil && snap.Swarm().FounderLevel < cluster.Level
-	if upgraded && !snap.HasLevel(cluster.Level) && snap.ManagersSupport(cluster.Level) {
-		warn("upgrade", "the upgrade can still be undone, so this version's new defaults are off",
+	if !snap.UpgradeIsFinished() && len(snap.OldManagers(cluster.Level)) == 0 {
+		warn("upgrade", "the upgrade is not finished, so it can still be undone",
 			"shoal swarm finish-upgrade")
 	}
 

@@ -439,9 +439,8 @@ func TestEveryFormatLoads(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			d := cmp.Diff(strings.Split(string(want), "\n"),
-				strings.Split(string(recordsJSON(t, m.Store().Snapshot())), "\n"))
-			if d != "" {
+			got := recordsJSON(t, m.Store().Snapshot())
+			if d := cmp.Diff(withoutMigrated(t, want), withoutMigrated(t, got)); d != "" {
 				t.Errorf("records are not as they were:\n%s", d)
 			}
 
@@ -456,6 +455,30 @@ func TestEveryFormatLoads(t *testing.T) {
 		})
 		t.Run(filepath.Base(from)+" damaged", func(t *testing.T) { testDamagedFiles(t, from) })
 	}
+}
+
+// migratedFields has, by kind, the fields that package migrate changes when a leader opens the records.
+var migratedFields = map[cluster.Kind][]string{
+	cluster.KindSwarm:     {"Level", "FounderLevel", "StateVersion"},
+	cluster.KindVariables: {"Version", "UpdatedAt", "KnowsAuthors", "KnowsLive", "Unaccepted"},
+}
+
+// withoutMigrated decodes the result of recordsJSON, and leaves out the migratedFields.
+func withoutMigrated(t *testing.T, text []byte) (records map[string]map[string]any) {
+	t.Helper()
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if err := decoder.Decode(&records); err != nil {
+		t.Fatal(err)
+	}
+
+	for name, record := range records {
+		kind, _, _ := strings.Cut(name, " ")
+		for _, field := range migratedFields[cluster.Kind(kind)] {
+			delete(record, field)
+		}
+	}
+	return records
 }
 
 func TestEveryKindHasASpecimen(t *testing.T) {

@@ -54,7 +54,6 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 	u.previous = sample
 
 	if l := u.member.link.Load(); l != nil {
-		// A manager of feature level 1 responds with 404.
 		if err := rpc.Post(ctx, l.Client(), rpc.PathUsage, report, nil); err != nil {
 			u.node.log.Debug("cannot report the node's resource usage", "error", err)
 		}

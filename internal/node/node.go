@@ -33,6 +33,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/stacks"
@@ -147,6 +148,10 @@ func Run(ctx context.Context, cfg config.Config, version string, log *slog.Logge
 		log:     log,
 	}
 	n.liveCfg.Store(&cfg)
+	if err := migrate.Files(cfg.DataRoot); err != nil {
+		return fmt.Errorf("migrating the files of an earlier release: %w", err)
+	}
+
 	n.reserve = reserve.Open(cfg.DataRoot, log)
 	n.firewall = n.newFirewallWatcher()
 	n.cloud = n.newCloudConnector()
@@ -280,7 +285,7 @@ func (n *localNode) outlastMember(run func(context.Context) error) func(context.
 
 // wholeAPI returns the Engine API for the person in a request's context. Who is no admin must pass the gate first.
 func (n *localNode) wholeAPI() http.Handler {
-	return n.takeLevelOnUse(n.routeToConsole(n.auditShells(n.admitBuilds(n.routeToNodes(n.localAPI())))))
+	return n.routeToConsole(n.auditShells(n.admitBuilds(n.routeToNodes(n.localAPI()))))
 }
 
 // localAPI returns the Engine API without routing to other nodes' containers.
@@ -398,6 +403,7 @@ func (n *localNode) wireAPI(m Machine) {
 	n.gate = n.newGate()
 	backups := newBackupBackend(n)
 	n.dryRuns = dryrun.New(dryrun.Config{
+		Version:    n.version,
 		Control:    n.control,
 		Host:       eng.LocalNetworks,
 		Node:       n,

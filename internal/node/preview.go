@@ -58,14 +58,14 @@ func (n *localNode) PreviewInit(ctx context.Context, r swarm.InitRequest) (none 
 
 // PreviewRestore implements [dryrun.Node].
 func (n *localNode) PreviewRestore(
-	_ context.Context,
+	ctx context.Context,
 	r httpapi.RestoreRequest,
 	backup io.Reader,
 ) (none shoalapi.DryRunChange, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	st, records, err := n.planFileRestore(r, backup)
+	st, records, err := n.planFileRestore(ctx, r, backup)
 	if err != nil {
 		return none, err
 	}

@@ -182,6 +182,7 @@ func TestARestoredSwarmHasEveryRecordAndANewManager(t *testing.T) {
 		Token:         next.Store().Snapshot().Swarm().JoinTokens.Worker,
 		AdvertiseAddr: "198.51.100.9:2377",
 		CSR:           newCSR(t),
+		Level:         cluster.Level,
 	}
 	if err := next.Call(t.Context(), next.LocalAddr(), rpc.PathIssue, join, nil); err != nil {
 		t.Error(err)

@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/disaster"
+	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/volume/restic"
@@ -195,7 +196,7 @@ func chooseRecords(files []restic.SwarmFile, swarmID string, end time.Time) (non
 
 func readRecords(ctx context.Context, repo *restic.Repository, b cluster.Backup) (records *store.Store, err error) {
 	err = repo.ReadFile(ctx, b.ID, restic.RecordsFile, func(file io.Reader) (err error) {
-		records, err = store.ReadBackup(file)
+		records, err = migrate.ReadBackup(ctx, file)
 		return err
 	})
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 
 	"shoal.dev/shoal/internal/api/console"
 	"shoal.dev/shoal/internal/api/httpapi"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -27,7 +26,7 @@ func (n *localNode) auditShells(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, _ := roles.PersonFrom(r.Context())
 		m := n.manager()
-		if m != nil && who.May(roles.Administer, "") && m.Store().Snapshot().HasLevel(cluster.Level3) {
+		if m != nil && who.May(roles.Administer, "") {
 			if container, announcement := findShell(r); container != "" && m.HasLeader() {
 				n.auditShell(r.Context(), container, announcement)
 			}

@@ -122,7 +122,7 @@ func (g taskGuard) checkStop(ctx context.Context, name string) error {
 	}
 
 	t := agent.FindReplica(c)
-	if t == nil || !cluster.BehaviorOf(t.Labels).IsComposeMode || !mayReturnAfterStop(t) {
+	if t == nil || !cluster.IsComposeMode(t.Labels) || !mayReturnAfterStop(t) {
 		return nil
 	}
 

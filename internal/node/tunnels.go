@@ -78,12 +78,7 @@ func (n *localNode) tunnelFindings(ctx context.Context, peers []string) []doctor
 
 	tunnels, err := m.checkOwnTunnels(ctx, peers)
 	if err != nil {
-		reason := err.Error()
-		if errdefs.IsNotFound(err) {
-			reason = "this node's manager runs an older version of Shoal"
-		}
-
-		return []doctor.Finding{{Check: "tunnel", Level: doctor.Warning, Found: "not tested: " + reason}}
+		return []doctor.Finding{{Check: "tunnel", Level: doctor.Warning, Found: "not tested: " + err.Error()}}
 	}
 
 	var findings []doctor.Finding

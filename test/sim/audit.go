@@ -47,6 +47,10 @@ func (a *Audit) Snapshot() *store.Snapshot { return a.world.snapshot() }
 // Index returns the index of the last applied entry.
 func (a *Audit) Index() uint64 { return a.world.checker.store.Index() }
 
+// LastChange is like [Audit.Index], but leaves out the entries that only change alerts. Those fire and clear minutes
+// after their cause.
+func (a *Audit) LastChange() uint64 { return a.world.checker.lastChange }
+
 // Compare returns an error that describes the first difference between a replica and the committed records.
 func (a *Audit) Compare(s *store.Snapshot) error {
 	reference := a.world.snapshot()

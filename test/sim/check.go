@@ -21,6 +21,8 @@ type checker struct {
 	world   *world
 	store   *store.Store
 	watcher *store.Watcher
+	// lastChange is the index of the last entry that was about more than alerts.
+	lastChange uint64
 	// roundIndex is the log's last index at the start of the leader's latest planning round.
 	roundIndex uint64
 	// refusingSince holds when each move began to refuse leases, by move ID.
@@ -47,12 +49,13 @@ func (ck *checker) apply(index uint64, entry []byte) *store.Result {
 	}
 
 	events, _ := ck.watcher.Take()
+	isOther := func(e store.Event) bool { return e.Kind != cluster.KindAlert }
+	if len(events) == 0 || slices.ContainsFunc(events, isOther) {
+		ck.lastChange = index
+	}
+
 	after := ck.store.Snapshot()
 	for _, e := range events {
-		if level := e.Kind.FeatureLevel(); level > cluster.Level1 && !after.HasLevel(level) {
-			ck.world.failf("a record of kind %s is written before the swarm has level %d", e.Kind, level)
-		}
-
 		switch e.Kind {
 		case cluster.KindTask:
 			ck.checkTaskEvent(before, after, e)

@@ -135,7 +135,7 @@ func (w *world) writeSpec(tx *store.Tx, spec swarm.ServiceSpec, rollback bool) {
 		s.JobStatus, spec.UpdateConfig = &swarm.JobStatus{LastExecution: now}, nil
 	}
 
-	request := transition.Request{ChangesSpec: true, MayHold: true, Now: now}
+	request := transition.Request{ChangesSpec: true, Now: now}
 	if rollback {
 		request.Back = transition.ServiceRollback
 	}

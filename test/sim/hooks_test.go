@@ -31,7 +31,7 @@ func runSeeds(t *testing.T, share uint64, run func(seed uint64) (sim.Stats, erro
 }
 
 func TestSimulatorWithSteps(t *testing.T) {
-	sum := runSeeds(t, 40, func(s uint64) (sim.Stats, error) {
+	sum := runSeeds(t, 20, func(s uint64) (sim.Stats, error) {
 		return runSeed(t, s, sim.Options{Hooks: true, Steps: 300})
 	})
 

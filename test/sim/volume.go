@@ -56,8 +56,6 @@ func (w *world) deployDataService(d dataService, constraint string) {
 			d.replicas = 2 // they share their volume
 		}
 		spec.Labels[cluster.LabelReading] = "compose"
-		spec.Labels[cluster.LabelCorrections] = cluster.Corrections
-		spec.Labels[cluster.LabelBehavior] = cluster.BehaviorVersion
 		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: overlayID}}
 	}
 	if constraint != "" {

@@ -100,17 +100,8 @@ func (w *world) boot() {
 	}
 
 	w.electLeader(w.managers[0])
-	s := &cluster.Swarm{}
+	s := &cluster.Swarm{Level: cluster.Level}
 	s.ID = "swarm-id"
-	if w.opts.Volumes {
-		s.Level = cluster.Level3
-	}
-	if w.opts.Policies {
-		s.Level = cluster.Level5
-	}
-	if w.opts.Compose {
-		s.Level = cluster.Level6
-	}
 	if n := int64(w.rng.IntN(4)); n < 3 {
 		s.Spec.Orchestration.TaskHistoryRetentionLimit = &n
 	}

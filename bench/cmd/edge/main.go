@@ -22,7 +22,7 @@ func main() {
 	o := bench.EdgeOptions{Proxies: new(regexp.Regexp), Loads: new(regexp.Regexp)}
 	all := regexp.MustCompile("")
 	flag.IntVar(&o.Runs, "runs", 3, "number of runs")
-	flag.StringVar(&o.Base, "base", "", "also measure the shoal-edge in this `directory`, such as bin/releases/0.3.0/bin")
+	flag.StringVar(&o.Base, "base", "", "also measure the shoal-edge in this `directory`, such as bin/previous/bin")
 	flag.TextVar(o.Proxies, "proxies", all, "measure only the proxies whose names match this `regexp`")
 	flag.TextVar(o.Loads, "loads", all, "send only the loads whose names match this `regexp`")
 	isDaemon := flag.Bool("daemon", false, "stand in for shoald; the benchmark starts itself with this")

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // DefaultPause is the longest time between two polls. Hetzner allows one request a second.
@@ -13,7 +15,8 @@ const DefaultPause = 4 * time.Second
 // the timeout, the error names what was awaited.
 func Await(ctx context.Context, maxPause, timeout time.Duration, what string, check func() (bool, error)) error {
 	deadline := time.Now().Add(timeout)
-	for pause := maxPause / 16; ; pause = min(2*pause, maxPause) {
+	pauses := wait.NewBackoff(maxPause/16, maxPause)
+	for {
 		if done, err := check(); done || err != nil {
 			return err
 		}
@@ -21,9 +24,7 @@ func Await(ctx context.Context, maxPause, timeout time.Duration, what string, ch
 			return fmt.Errorf("waited %s in vain for %s", timeout, what)
 		}
 
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pauses.NextBackOff()) != nil {
 			return ctx.Err()
 		}
 	}

@@ -43,7 +43,7 @@ func (r *Retirement) waitForImages(ctx context.Context) error {
 	})
 }
 
-// listHeldImages returns the images in use of which the node is a holder. The swarm of an older daemon has none.
+// listHeldImages returns the images in use of which the node is a holder.
 func (r *Retirement) listHeldImages(ctx context.Context) ([]shoalapi.SwarmImage, error) {
 	all, err := fetchList[shoalapi.SwarmImage](ctx, r.API, shoalapi.PathImages)
 	if err != nil {

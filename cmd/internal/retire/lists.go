@@ -16,8 +16,7 @@ import (
 // maxListSize is the read limit for a list, in bytes.
 const maxListSize = 64 << 20
 
-// FetchVerdicts returns the verdict on each service, by its ID. A manager before version 0.7 has none. The zero verdict
-// then expects every task to run.
+// FetchVerdicts returns the verdict on each service, by its ID.
 func FetchVerdicts(ctx context.Context, api client.APIClient) (map[string]shoalapi.Verdict, error) {
 	list, err := fetchList[shoalapi.Verdict](ctx, api, shoalapi.PathVerdicts)
 	if err != nil {
@@ -31,7 +30,7 @@ func FetchVerdicts(ctx context.Context, api client.APIClient) (map[string]shoala
 	return byID, nil
 }
 
-// fetchList gets a list from one of Shoal's own routes. It is empty if the daemon is too old to have the route.
+// fetchList gets a list from one of Shoal's own routes.
 func fetchList[T any](ctx context.Context, api client.APIClient, path string) (list []T, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -52,12 +51,10 @@ func fetchList[T any](ctx context.Context, api client.APIClient, path string) (l
 	}
 	defer resp.Body.Close()
 
-	switch resp.StatusCode {
-	case http.StatusOK:
-		err = json.NewDecoder(io.LimitReader(resp.Body, maxListSize)).Decode(&list)
-	case http.StatusNotFound, http.StatusNotImplemented:
-	default:
-		err = fmt.Errorf("the daemon answered %s", resp.Status)
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("the daemon answered %s", resp.Status)
 	}
+
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxListSize)).Decode(&list)
 	return list, err
 }

@@ -21,10 +21,10 @@ import (
 
 // The protocol is HTTP over yamux. Other paths than these belong to the machine's Engine API.
 const (
-	lockPath     = "/setup/lock"
-	factsPath    = "/setup/facts"
-	firewallPath = "/setup/firewall"
-	installPath  = "/setup/install"
+	lockPath  = "/setup/lock"
+	factsPath = "/setup/facts"
+
+	installPath = "/setup/install"
 
 	// Greeting is the line that a machine prints before the protocol starts.
 	Greeting = "shoal: serving"
@@ -84,18 +84,6 @@ func (c *Client) Inspect(ctx context.Context, port uint16) (Facts, error) {
 	var facts Facts
 	err := c.call(ctx, queryTimeout, factsPath+"?port="+strconv.Itoa(int(port)), nil, &facts)
 	return facts, err
-}
-
-// ForecastFirewall returns the ports that the new version will close or open, given those of the routing mesh.
-func (c *Client) ForecastFirewall(ctx context.Context, mesh []doctor.PublishedPort) ([]doctor.Finding, error) {
-	body, err := json.Marshal(mesh)
-	if err != nil {
-		return nil, err
-	}
-
-	var findings []doctor.Finding
-	err = c.call(ctx, queryTimeout, firewallPath, bytes.NewReader(body), &findings)
-	return findings, err
 }
 
 // Install brings the machine to the requested state. file has the format that its facts name.

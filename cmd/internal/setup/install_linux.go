@@ -201,15 +201,10 @@ func (in *installation) admit(ctx context.Context) error {
 			in.request.Version, err)
 	}
 
-	needs := map[string]string{}
-	if !in.carries(release.Runc) {
-		needs["runc"] = "runc"
+	if in.carries(release.Runc) {
+		return nil
 	}
-	if in.trials.kernel == nil { // so old a version writes its rules with nft
-		needs["nftables"] = "nft"
-	}
-
-	return in.installPrerequisites(ctx, needs)
+	return in.ensureRunc(ctx)
 }
 
 func (in *installation) incomingPrograms() string { return filepath.Join(in.incoming, "bin") }

@@ -17,7 +17,6 @@ import (
 	"github.com/hashicorp/yamux"
 
 	"shoal.dev/shoal/internal/lib/httpbody"
-	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
 // Serve serves one [Client] until it disconnects and any installation has ended. It returns that installation's error,
@@ -35,7 +34,6 @@ func (m *Machine) Serve(ctx context.Context, conn io.ReadWriteCloser) error {
 	mux.Handle("/", s.forward(proxy))
 	mux.Handle(lockPath, s.handle(s.lock))
 	mux.Handle(factsPath, s.handle(s.inspect))
-	mux.Handle(firewallPath, s.handle(s.forecastFirewall))
 	mux.Handle(installPath, s.handle(s.install))
 	_ = (&http.Server{Handler: mux, ErrorLog: proxy.ErrorLog}).Serve(session) // ends with the session
 
@@ -133,16 +131,6 @@ func (s *server) inspect(r *http.Request) (any, error) {
 	}
 
 	return s.machine.Inspect(r.Context(), uint16(port))
-}
-
-func (s *server) forecastFirewall(r *http.Request) (any, error) {
-	const maxSize = 16 << 20 // allows for every port of every protocol
-	var mesh []doctor.PublishedPort
-	if err := json.NewDecoder(io.LimitReader(r.Body, maxSize)).Decode(&mesh); err != nil {
-		return nil, err
-	}
-
-	return s.machine.ForecastFirewall(r.Context(), mesh)
 }
 
 // install reads a Request and, directly after it, the file.

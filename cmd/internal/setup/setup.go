@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
@@ -39,7 +39,7 @@ type Facts struct {
 	SocketObstacle string `json:",omitempty"`
 	// EncryptedPort is the port for volumes and encrypted networks that a new node would have.
 	EncryptedPort uint16 `json:",omitempty"`
-	// Addrs are the addresses of its interfaces. Versions before 0.4.0 do not tell.
+	// Addrs are the addresses of its interfaces.
 	Addrs []netip.Addr `json:",omitempty"`
 	// Problems lists the failures and warnings that an installation would not resolve.
 	Problems []doctor.Finding
@@ -121,8 +121,11 @@ func Poll(ctx context.Context, timeout time.Duration, check func(context.Context
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
+	pauses := wait.NewBackoff(minPollInterval, maxPollInterval)
+	pauses.Multiplier = 1.25 // each node of an upgrade waits here, so long pauses would add up
+
 	var last error
-	for interval := minPollInterval; ; interval = min(interval*5/4, maxPollInterval) {
+	for {
 		err := check(ctx)
 		if err == nil {
 			return nil
@@ -131,34 +134,13 @@ func Poll(ctx context.Context, timeout time.Duration, check func(context.Context
 			last = err
 		}
 
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
-			if errors.Is(ctx.Err(), context.Canceled) {
-				return ctx.Err()
-			}
-
-			return fmt.Errorf("after %s, %w", timeout, last)
-		}
-	}
-}
-
-// ListMeshPorts asks a manager for the ports of the routing mesh. Without an error, the result is not nil.
-func ListMeshPorts(ctx context.Context, api client.ServiceAPIClient) ([]doctor.PublishedPort, error) {
-	services, err := api.ServiceList(ctx, client.ServiceListOptions{})
-	if err != nil {
-		return nil, fmt.Errorf("listing the published ports: %w", err)
-	}
-
-	ports := []doctor.PublishedPort{}
-	for _, s := range services.Items {
-		for _, p := range s.Endpoint.Ports {
-			if p.PublishMode != swarm.PortConfigPublishModeHost {
-				number, target := uint16(p.PublishedPort), uint16(p.TargetPort)
-				ports = append(ports, doctor.PublishedPort{Proto: string(p.Protocol), Number: number, Target: target})
-			}
+		if wait.Sleep(ctx, pauses.NextBackOff()) != nil {
+			break
 		}
 	}
 
-	return ports, nil
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return ctx.Err()
+	}
+	return fmt.Errorf("after %s, %w", timeout, last)
 }

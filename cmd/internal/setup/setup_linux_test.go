@@ -72,8 +72,8 @@ func (m *fakeMachine) runCommand(ctx context.Context, args ...string) (string, e
 	switch last := args[len(args)-1]; {
 	case last == "--validate" && m.read(args[0]) == "invalid":
 		return "", errors.New("unknown key")
-	case last == doctor.KernelTrialArg && m.read(args[0]) == "old":
-		return "", errors.New("flag provided but not defined")
+	case last == doctor.KernelTrialArg && m.read(args[0]) == "mute":
+		return "", errors.New("signal: killed")
 	case last == doctor.KernelTrialArg:
 		output, err := json.Marshal(m.kernel)
 		return string(output), err

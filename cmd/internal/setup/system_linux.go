@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -29,23 +28,18 @@ func (m *Machine) packageManager() []string {
 	return nil
 }
 
-// installPrerequisites installs the packages that a release needs, which it maps to their programs.
-func (m *Machine) installPrerequisites(ctx context.Context, needs map[string]string) error {
-	findMissing := func() []string {
-		return slices.DeleteFunc(slices.Sorted(maps.Keys(needs)), func(pkg string) bool { return m.hasProgram(needs[pkg]) })
-	}
-
-	missing := findMissing()
-	if len(missing) == 0 {
+// ensureRunc installs the distribution's runc, unless the machine has one.
+func (m *Machine) ensureRunc(ctx context.Context) error {
+	if m.hasProgram("runc") {
 		return nil
 	}
 
-	err := m.installPackages(ctx, missing...)
-	if err == nil && len(findMissing()) > 0 {
+	err := m.installPackages(ctx, "runc")
+	if err == nil && !m.hasProgram("runc") {
 		err = errors.New("the package is installed, but its program is missing")
 	}
 	if err != nil {
-		return fmt.Errorf("cannot install %s; do that by hand\n%w", strings.Join(missing, " and "), err)
+		return fmt.Errorf("cannot install runc; do that by hand\n%w", err)
 	}
 
 	return nil

@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
 
-// trials makes the checks that need a release's own programs. The zero value, for a release that is older than these
-// checks, finds nothing.
+// trials makes the checks that need a release's own programs. The zero value, for a shoald whose self-test
+// gives no result, finds nothing.
 type trials struct {
 	kernel *doctor.KernelTrial
 	init   []byte // the release's shoal-init
@@ -22,13 +22,13 @@ type trials struct {
 
 // startTrials lets the shoald in dir try the kernel.
 func (m *Machine) startTrials(ctx context.Context, dir string) trials {
-	output, _ := m.run(ctx, filepath.Join(dir, "shoald"), doctor.KernelTrialArg) // an older one refuses the argument
+	output, _ := m.run(ctx, filepath.Join(dir, "shoald"), doctor.KernelTrialArg) // the output tells
 	kernel := doctor.ParseKernelTrial(output)
 	if kernel == nil {
 		m.warnings = append(m.warnings, doctor.Finding{
 			Check: doctor.CheckRules + ", " + doctor.CheckContainer,
 			Level: doctor.Warning,
-			Found: "not tried, since this version's shoald has no self-test",
+			Found: "not tried, since shoald's self-test gave no result",
 		})
 		return trials{}
 	}

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
-	"errors"
 	"net/http"
 	"os"
 	"slices"
@@ -134,7 +133,7 @@ func TestFailingBuildIsNamedBeforeAMachineJoins(t *testing.T) {
 
 func TestOnlyWhatAReleaseLacksIsInstalled(t *testing.T) {
 	m := newFakeMachine(t)
-	check(t, errors.Join(os.Remove(m.path("/usr/sbin/runc")), os.Remove(m.path("/usr/sbin/nft"))))
+	check(t, os.Remove(m.path("/usr/sbin/runc")))
 	m.write("/usr/bin/dnf", "")
 
 	archive := newArchive(t, "1", "bin/shoal-runc", "bin/shoal-restic")
@@ -144,14 +143,17 @@ func TestOnlyWhatAReleaseLacksIsInstalled(t *testing.T) {
 	}
 
 	check(t, os.Symlink("shoal-runc", m.path("/usr/local/bin/runc")))
-	wantError(t, m.install("old"), "cannot install nftables and runc")
+	check(t, m.install("2"))
+	if !m.exists("/usr/bin", "runc") {
+		t.Errorf("runc was not installed for a release that lacks it: %q", m.commands)
+	}
 }
 
-func TestOlderVersionIsNotTried(t *testing.T) {
+func TestVersionWithoutSelfTestResultIsNotTried(t *testing.T) {
 	m := newFakeMachine(t)
-	m.noContainers = []string{"old"}
+	m.noContainers = []string{"mute"}
 	m.findings = []doctor.Finding{{Check: doctor.CheckRunc, Level: doctor.Warning}}
-	check(t, m.install("old"))
+	check(t, m.install("mute"))
 	m.wantWarnings("rules, container", doctor.CheckRunc)
 }
 

@@ -19,7 +19,7 @@ func (f *fixture) addData(stack string) {
 	if f.store.Snapshot().Edge() == nil {
 		f.write(store.Create(&cluster.Edge{ID: cluster.SingletonID, Enabled: true}))
 	}
-	edit(f, "node1id", func(n *cluster.Node) { n.Level = cluster.Level4 })
+	edit(f, "node1id", func(n *cluster.Node) { n.Level = cluster.Level })
 	edit(f, f.service(stack+"_api").ID, func(s *cluster.Service) {
 		s.Spec.Labels["shoal.http"] = stack + ".example.org=80"
 	})
@@ -100,8 +100,8 @@ func TestOnlyTheTrialThatWasShownIsPromoted(t *testing.T) {
 
 func TestPreviewsTellOfCanaries(t *testing.T) {
 	f := newFixture(t)
-	edit(f, cluster.SingletonID, func(s *cluster.Swarm) { s.Level = cluster.Level4 })
-	edit(f, "node1id", func(n *cluster.Node) { n.Level = cluster.Level4 })
+	edit(f, cluster.SingletonID, func(s *cluster.Swarm) { s.Level = cluster.Level })
+	edit(f, "node1id", func(n *cluster.Node) { n.Level = cluster.Level })
 	id := f.service("shop_api").ID
 	edit(f, id, func(s *cluster.Service) { s.Spec.Labels[cluster.LabelCanary] = "1" })
 	edit(f, "shop_api-1", func(t *cluster.Task) { t.RunningAt = time.Now() })

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/httppipe"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // engineClient calls the Engine API within the process. The handler sees the caller's context, and so its person.
@@ -47,6 +49,7 @@ func (c engineClient) open(ctx context.Context, method, path string, in any, h h
 		return nil, err
 	}
 	req.Header = h
+	req.Header.Set("User-Agent", shoalapi.UserAgent(release.Version()))
 
 	resp, err := httppipe.NewTransport(c.newServer(ctx)).RoundTrip(req)
 	if err != nil {

@@ -61,7 +61,7 @@ func newFixture(t testing.TB) *fixture {
 		Client:  "/nonexistent/shoal",
 	})
 
-	f.write(store.Create(&cluster.Swarm{Level: cluster.Level3}))
+	f.write(store.Create(&cluster.Swarm{Level: cluster.Level}))
 	f.addNode("node1")
 	f.addService("shop_api", 2)
 	f.addService("bank_api", 2)
@@ -103,7 +103,7 @@ func edit[T cluster.Object](f *fixture, id string, change func(T)) {
 }
 
 func (f *fixture) addNode(name string) {
-	n := &cluster.Node{Level: cluster.Level3}
+	n := &cluster.Node{Level: cluster.Level}
 	n.ID, n.Description.Hostname = name+"id", name
 	n.Spec = swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive}
 	n.Status.State = swarm.NodeStateReady

@@ -34,9 +34,6 @@ func (c *call) restoreStack(ctx context.Context, request shoalapi.StackRestore) 
 	if err != nil {
 		return err
 	}
-	if request.Name != "" && plan.Name == "" { // it has planned another point
-		return invalidArgument("this needs a newer version of Shoal on the leader: finish the upgrade")
-	}
 	if plan.IsUnderWay {
 		return invalidArgument("%s is already going back to revision %d", c.target.name, plan.Revision)
 	}

@@ -20,7 +20,6 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/api/httpapi"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -157,10 +156,6 @@ func (s *Server) authorizeShell(ctx context.Context, taskID string) (string, err
 	}
 	if task.State != "running" {
 		return "", fmt.Errorf("task %s is %s: a shell needs a running task", task.Name, task.State)
-	}
-
-	if personOf(ctx).May(roles.Administer, "") && !swarm.Records.HasLevel(cluster.Level3) {
-		return task.ID, nil // there is no audit yet, and an older leader would refuse the request
 	}
 
 	return task.ID, Announce(ctx, s.cfg.API, shoalapi.PathTaskShell.For(task.ID))

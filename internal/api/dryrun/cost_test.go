@@ -30,7 +30,7 @@ func newCrowd(t *testing.T, stacks int) *crowd {
 
 	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		sw := *tx.Swarm()
-		sw.Level = cluster.Level4
+		sw.Level = cluster.Level
 		tx.Write(store.PutBoth(&sw))
 		tx.Write(store.Create(&cluster.Edge{ID: cluster.SingletonID, Enabled: true}))
 		tx.Write(store.Create(control.NewIngress(netip.MustParsePrefix("10.255.0.0/16"), sw.ID)))

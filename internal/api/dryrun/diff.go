@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -35,7 +34,7 @@ type wording int
 
 const (
 	byJSONPaths   wording = iota // exact, for programs
-	byFieldNames                 // for people; clients before 0.5 recognize some of these names
+	byFieldNames                 // for people
 	byComposeKeys                // the same, but a service's settings have their keys in a Compose file
 )
 
@@ -141,20 +140,9 @@ func (c comparison) summarizeService(s *cluster.Service) (name string, summary a
 	if _, existed := store.Get[*cluster.Service](c.before, s.ID); existed { // clients send the defaults back
 		spec.TaskTemplate = cluster.WithShownDefaults(spec.TaskTemplate)
 	} else if c.wording != byJSONPaths {
-		spec.Labels = withoutVersionLabels(spec.Labels)
 		spec.TaskTemplate.Networks = withoutOwnAlias(&spec)
 	}
 	return spec.Name, spec
-}
-
-// withoutVersionLabels returns a service's labels without those that record the version of its stack's behaviors.
-func withoutVersionLabels(labels map[string]string) map[string]string {
-	labels = maps.Clone(labels)
-	if labels[cluster.LabelStack] != "" {
-		delete(labels, cluster.LabelCorrections)
-		delete(labels, cluster.LabelBehavior)
-	}
-	return labels
 }
 
 // withoutOwnAlias returns a service's networks without the alias that a stack gives it on each: its name in the file.
@@ -321,10 +309,10 @@ func findUnlockKey(snap *store.Snapshot) []byte {
 	return nil
 }
 
-// addLevel adds a rise of the feature level that would end the way back from an upgrade, or is the only change.
+// addLevel adds the end of an upgrade.
 func (c comparison) addLevel(changes []shoalapi.DryRunChange) []shoalapi.DryRunChange {
-	from, to := c.before.Swarm().FeatureLevel(), c.after.Swarm().FeatureLevel()
-	if from == to || to <= c.before.Swarm().FounderLevel && len(changes) > 0 {
+	from, to := c.before.Swarm().Level, c.after.Swarm().Level
+	if from == to {
 		return changes
 	}
 
@@ -333,8 +321,8 @@ func (c comparison) addLevel(changes []shoalapi.DryRunChange) []shoalapi.DryRunC
 		Action: "update",
 		ID:     c.after.Swarm().ID,
 		Name:   c.after.Swarm().Spec.Name,
-		Fields: []shoalapi.DryRunField{{Path: "FeatureLevel", From: fmt.Sprint(from), To: fmt.Sprint(to)}},
-		Notes:  []string{"Managers could no longer be downgraded to a version of a lower level."},
+		Fields: []shoalapi.DryRunField{{Path: "Level", From: fmt.Sprint(from), To: fmt.Sprint(to)}},
+		Notes:  []string{"Managers could no longer be downgraded."},
 	})
 }
 

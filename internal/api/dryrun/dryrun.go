@@ -43,6 +43,8 @@ const (
 
 // Config configures [Runs].
 type Config struct {
+	// Version is the daemon's.
+	Version string
 	Control *control.Control
 	// Host returns the host's local networks.
 	Host func() []network.Inspect

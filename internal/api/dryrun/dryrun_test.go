@@ -34,7 +34,7 @@ func newManager(t *testing.T) (*Runs, http.Handler, *store.Store) {
 	s := store.New()
 	store.NewLocal(s)
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		sw := &cluster.Swarm{}
+		sw := &cluster.Swarm{Level: cluster.Level}
 		sw.ID = "swarmid"
 		tx.Write(store.Create(sw))
 		return nil

@@ -38,6 +38,7 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 	s := standIn{Control: forked, cfg: cfg, outside: outside}
 	member := memberStandIn{node: cfg.Node, outside: outside}
 	return httpapi.New(httpapi.Config{
+		Version:     cfg.Version,
 		Control:     forked,
 		Jobs:        forked,
 		Follows:     followStandIn{stacks.New(forked), outside},

@@ -138,7 +138,7 @@ func describeTargets(snap *store.Snapshot, v *cluster.Volume) string {
 // describeStay tells of a service in the reading "compose" that would begin to wait for its data. Others get a warning.
 func describeStay(before, after *store.Snapshot, id string) (notes []string) {
 	s, exists := store.Get[*cluster.Service](after, id)
-	if !exists || !cluster.BehaviorOf(s.Spec.Labels).StaysWithData || s.Spec.Labels[cluster.LabelData] != "" {
+	if !exists || !cluster.IsComposeMode(s.Spec.Labels) || s.Spec.Labels[cluster.LabelData] != "" {
 		return nil
 	}
 

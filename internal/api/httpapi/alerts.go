@@ -43,7 +43,7 @@ type alertSilences interface {
 func (a *api) alertRoutes() []route {
 	b, with := a.Alerts, requireBackend(a.Alerts != nil, "alerts")
 	return []route{
-		get(shoalapi.PathAlerts, with(a.listAlerts)).showsDefaultFeatures().
+		get(shoalapi.PathAlerts, with(a.listAlerts)).
 			describe("listAlerts", "Lists the alerts").
 			query(boolParam("all", "Adds the cleared alerts")).
 			returns(cluster.AlertList{}),
@@ -51,7 +51,7 @@ func (a *api) alertRoutes() []route {
 			describe("listReminders", "Lists the maintenance that is due").
 			returns([]cluster.Reminder{}),
 
-		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))).showsDefaultFeatures().
+		get(shoalapi.PathRules, with(listAlertSettings(b, Alerts.AlertRules))).
 			describe("listAlertRules", "Lists the alert rules").
 			returns([]cluster.AlertRuleStatus{}),
 		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))).onLeader().previewable().
@@ -63,7 +63,7 @@ func (a *api) alertRoutes() []route {
 		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))).onLeader().previewable().
 			describe("removeAlertRule", "Removes your own rule, or resets a built-in rule"),
 
-		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))).showsDefaultFeatures().
+		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))).
 			describe("listReceivers", "Lists the receivers of alerts").
 			returns([]cluster.ReceiverStatus{}),
 		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))).onLeader().previewable().
@@ -78,7 +78,7 @@ func (a *api) alertRoutes() []route {
 		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader().previewable().
 			describe("removeReceiver", "Removes a receiver"),
 
-		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))).showsDefaultFeatures().
+		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))).
 			describe("listSilences", "Lists the silences").
 			returns([]cluster.Silence{}),
 		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))).onLeader().previewable().

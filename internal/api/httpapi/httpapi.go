@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/api/httpapi/compat"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Request limits. Docker has none; these are far above what real clients need.
@@ -213,6 +214,10 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		version:   compat.Newest,
 	}
 	err := func() error {
+		if !rt.needs.ReadOnly && shoalapi.IsClientTooOld(r.UserAgent()) {
+			return a.refuseClient()
+		}
+
 		if version != "" {
 			c.version = compat.Parse(version)
 			if c.version.Less(compat.Oldest) {

@@ -43,10 +43,9 @@ func TestNeedsOf(t *testing.T) {
 			GET /tasks/x, GET /networks, GET /networks/x, GET /secrets, GET /secrets/x, GET /configs, GET /configs/x,
 			GET /shoal/v1/secrets/x/versions, GET /shoal/v1/configs/x/versions, GET /swarm/unlockkey,
 			GET /shoal/v1/edge?check=1, GET /shoal/v1/team`},
-		{Needs{ReadOnly: true, DefaultFeatures: true}, `
-			GET /shoal/v1/alerts?all=1, GET /shoal/v1/alerts/rules, GET /shoal/v1/alerts/receivers,
-			GET /shoal/v1/alerts/silences, GET /shoal/v1/activity`},
 		{Needs{ReadOnly: true}, `
+			GET /shoal/v1/alerts?all=1, GET /shoal/v1/alerts/rules, GET /shoal/v1/alerts/receivers,
+			GET /shoal/v1/alerts/silences, GET /shoal/v1/activity,
 			HEAD /_ping, GET /info, GET /services/x/logs, GET /tasks/x/logs, GET /shoal/v1/services/x/explain`},
 		{Needs{ReadOnly: true, Previewable: true}, `POST /shoal/v1/swarm/backup`},
 		{Needs{Previewable: true}, `

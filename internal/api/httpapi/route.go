@@ -35,8 +35,6 @@ type Needs struct {
 	ReadOnly bool
 	// Previewable means that a dry run serves the request from its copy of the records.
 	Previewable bool
-	// DefaultFeatures means that the request shows what Shoal records by default, which a new swarm then turns on.
-	DefaultFeatures bool
 }
 
 // handlerFunc serves a request. If it returns nil without writing, the response is an empty 200.
@@ -113,12 +111,6 @@ func (r route) readOnly() route {
 // previewable returns r as a route of dry runs. It may use only the backends that package dryrun has for its copy.
 func (r route) previewable() route {
 	r.needs.Previewable = true
-	return r
-}
-
-// showsDefaultFeatures returns r with [Needs.DefaultFeatures].
-func (r route) showsDefaultFeatures() route {
-	r.needs.DefaultFeatures = true
 	return r
 }
 

@@ -44,13 +44,14 @@ func (a *api) stackRoutes() []route {
 			describe("listVerdicts", "Lists for each service what it should be doing, and whether it does").
 			query(textParam("stack", "Lists only the services of this stack")).
 			returns([]shoalapi.Verdict{}),
-		post(shoalapi.PathStackRevisions, with(a.submitStack)).onLeader().previewable().
+		post(shoalapi.PathStackRevisions, with(a.forThisRelease(a.submitStack))).onLeader().previewable().
 			describe("submitRevision", "Accepts or refuses a revision as a whole, and begins its rollout").
 			takes(shoalapi.Submission{}).returns(shoalapi.Submitted{}),
-		post(shoalapi.PathStackRollback, with(a.rollBackStack)).onLeader().previewable().
+		post(shoalapi.PathStackRollback, with(a.forThisRelease(a.rollBackStack))).onLeader().previewable().
 			describe("rollBackStack", "Deploys an earlier revision").
 			takes(shoalapi.Rollback{}).returns(shoalapi.Submitted{}),
-		post(shoalapi.PathStackRestore, with(a.restoreStack)).onLeader().previewable().withTimeout(stackRestoreTimeout).
+		post(shoalapi.PathStackRestore, with(a.forThisRelease(a.restoreStack))).onLeader().previewable().
+			withTimeout(stackRestoreTimeout).
 			describe("restoreStack", "Plans or begins the return of a stack's services and volumes to a restore point").
 			takes(shoalapi.StackRestore{}).returns(shoalapi.StackRestorePlan{}),
 		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().

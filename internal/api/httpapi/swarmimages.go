@@ -40,7 +40,7 @@ func (a *api) swarmImageRoutes() []route {
 			describe("addImage", "Adds an image whose parts are on nodes to the swarm's images").
 			takes(shoalapi.AddImage{}).returns(shoalapi.SwarmImage{}),
 
-		get(shoalapi.PathBuilders, with(a.listBuilders)).previewable().
+		get(shoalapi.PathBuilders, with(a.forThisRelease(a.listBuilders))).previewable().
 			describe("listBuilders",
 				"Returns the platforms that a service needs, and the nodes that may build its image").
 			query(

@@ -101,7 +101,7 @@ func (a *api) teamRoutes() []route {
 		post(shoalapi.PathTaskShell, with(a.allowShell)).onLeader().
 			describe("authorizeShell", "Authorizes and audits a shell in a task, without opening the shell").
 			internal(),
-		get(shoalapi.PathActivity, with(a.listActivity)).showsDefaultFeatures().
+		get(shoalapi.PathActivity, with(a.listActivity)).
 			describe("listAuditEntries", "Returns the audit log").
 			query(
 				textParam("stack", "Selects one stack"),

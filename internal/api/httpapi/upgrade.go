@@ -12,10 +12,9 @@ import (
 
 // Upgrades ends the period in which an upgrade can be undone, and follows the switch to encryption.
 type Upgrades interface {
-	FeatureLevel(ctx context.Context) (int, error)
 	CheckLevel(ctx context.Context, level int) (*shoalapi.LevelCheck, error)
 	// FinishUpgrade returns FailedPrecondition while a manager has an older version.
-	FinishUpgrade(ctx context.Context) error
+	FinishUpgrade(ctx context.Context) (*shoalapi.FinishedUpgrade, error)
 	Encryption(ctx context.Context) (*shoalapi.SwarmEncryption, error)
 }
 
@@ -24,12 +23,12 @@ func (a *api) upgradeRoutes() []route {
 	return []route{
 		get(shoalapi.PathLevel, with(a.checkLevel)).previewable().
 			describe("checkFeatureLevel",
-				"Returns the feature level. Also lists the managers that are too old for a level, and says whether "+
-					"using that level would end an upgrade").
+				"Returns the level of the cluster state. Also lists the managers that are below a level, and tells "+
+					"if a change of a stack would finish an upgrade").
 			query(intParam("needs", "The level to check, by default the newest")).
 			returns(shoalapi.LevelCheck{}),
 		post(shoalapi.PathFinishUpgrade, with(a.finishUpgrade)).onLeader().previewable().
-			describe("finishUpgrade", "Raises the feature level, which rules out a downgrade").
+			describe("finishUpgrade", "Finishes an upgrade, which rules out a downgrade").
 			returns(shoalapi.FinishedUpgrade{}),
 		get(shoalapi.PathSwarmEncryption, with(a.swarmEncryption)).previewable().
 			describe("getEncryption",
@@ -42,8 +41,8 @@ func (a *api) upgradeRoutes() []route {
 func (a *api) checkLevel(c *call) error {
 	needs := c.query.Get("needs")
 	level, err := strconv.Atoi(cmp.Or(needs, strconv.Itoa(cluster.Level)))
-	if err != nil || level < cluster.Level1 {
-		return invalidArgument("invalid feature level %q: it must be a number from 1", needs)
+	if err != nil || level < 1 {
+		return invalidArgument("invalid level %q: it must be a number from 1", needs)
 	}
 
 	check, err := a.Upgrades.CheckLevel(c.Context(), level)
@@ -54,15 +53,22 @@ func (a *api) checkLevel(c *call) error {
 }
 
 func (a *api) finishUpgrade(c *call) error {
-	from, err := a.Upgrades.FeatureLevel(c.Context())
+	finished, err := a.Upgrades.FinishUpgrade(c.Context())
 	if err != nil {
 		return err
 	}
-	if err := a.Upgrades.FinishUpgrade(c.Context()); err != nil {
-		return err
-	}
+	return c.writeJSON(http.StatusOK, finished)
+}
 
-	return c.writeJSON(http.StatusOK, shoalapi.FinishedUpgrade{From: from, To: cluster.Level})
+// forThisRelease wraps the handler of a change of a stack. A client of another release reads files by other rules,
+// and would not send what this release expects.
+func (a *api) forThisRelease(next handlerFunc) handlerFunc {
+	return func(c *call) error {
+		if shoalapi.IsClientOfOtherRelease(c.UserAgent()) {
+			return a.refuseClient()
+		}
+		return next(c)
+	}
 }
 
 func (a *api) swarmEncryption(c *call) error {
@@ -71,4 +77,9 @@ func (a *api) swarmEncryption(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, e)
+}
+
+func (a *api) refuseClient() error {
+	return invalidArgument("the swarm runs Shoal %s, and this client is of another release: "+
+		"use the client of version %[1]s", a.Version)
 }

@@ -29,7 +29,7 @@ func (a *api) variableRoutes() []route {
 			describe("listVariables", "Returns a stack's stored variables, with who changed each and when").
 			query(previews, boolParam("values", "Includes the values, which requires the operator role")).
 			returns(shoalapi.Variables{}),
-		post(shoalapi.PathStackVariables, with(a.changeVariables)).onLeader().previewable().
+		post(shoalapi.PathStackVariables, with(a.forThisRelease(a.changeVariables))).onLeader().previewable().
 			describe("changeVariables", "Sets, generates or removes stored variables. The next deploy uses them").
 			query(previews).takes(cluster.VariableChange{}).returns(shoalapi.Variables{}),
 		del(shoalapi.PathStackVariables, with(a.removeVariables)).onLeader().previewable().

@@ -84,7 +84,7 @@ type fixture struct {
 func newFixture(t *testing.T) fixture {
 	f := fixture{T: t, swarm: apitest.NewSwarm(apitest.Manager), blobs: &memoryBlobs{}}
 	sw := *f.swarm.Store.Snapshot().Swarm()
-	sw.Level = cluster.Level4
+	sw.Level = cluster.Level
 	f.write(store.PutBoth(&sw))
 
 	f.Server = New(Config{

@@ -46,7 +46,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 // StoreConfiguration advances the store's index past a membership change.
 func (f *fsm) StoreConfiguration(index uint64, _ raft.Configuration) { f.store.Advance(index) }
 
-// Snapshot captures the records, which is cheap because they are immutable. It fails if the swarm's feature level is
+// Snapshot captures the records, which is cheap because they are immutable. It fails if the swarm's level is
 // newer than this version of Shoal, since the snapshot would drop the fields that this version does not know.
 func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	if err := f.store.Err(); err != nil { // Raft would discard the entries that were not applied
@@ -55,8 +55,8 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 
 	snap := f.store.Snapshot()
 	if s := snap.Swarm(); s != nil && s.NeedsNewerVersion() {
-		return nil, fmt.Errorf("the cluster state needs feature level %d, but this version of Shoal supports level %d",
-			s.FeatureLevel(), cluster.Level)
+		return nil, fmt.Errorf("the cluster state needs level %d, but this version of Shoal supports level %d",
+			s.Level, cluster.Level)
 	}
 	return fsmSnapshot{snap}, nil
 }

@@ -33,7 +33,7 @@ type Config struct {
 	Backends map[string][]netip.Addr
 	// ExposedPorts holds the only exposed port of the backends that have one.
 	ExposedPorts map[netip.Addr]uint16 `json:",omitempty"`
-	// Services describes the keys of Backends, and Tasks the addresses. A manager below feature level 4 sends neither.
+	// Services describes the keys of Backends, and Tasks the addresses.
 	Services map[string]Service  `json:",omitempty"`
 	Tasks    map[netip.Addr]Task `json:",omitempty"`
 	// Canaries holds, by service name, the backends that are on trial.
@@ -62,9 +62,9 @@ type Service struct {
 	ID        string
 	Stack     string  `json:",omitempty"`
 	AccessLog LogMode `json:",omitempty"`
-	// Gap is set while requests wait for the service's next task. An older edge ignores it.
+	// Gap is set while requests wait for the service's next task.
 	Gap gap.Gap `json:",omitzero"`
-	// Sleep is set for a service that may sleep. No service sleeps while an older edge serves.
+	// Sleep is set for a service that may sleep.
 	Sleep sleep.Route `json:",omitzero"`
 }
 

@@ -8,8 +8,7 @@ import (
 // Middleware is one step between a route and its tasks. Exactly one field is set.
 //
 // The fields here and in the types below are named like Traefik's options, and package labels fills them by name. A
-// new field is therefore a new accepted label, which package proxy must implement, and [Middleware.IsExtended] must
-// know.
+// new field is therefore a new accepted label, which package proxy must implement.
 type Middleware struct {
 	AddPrefix        *AddPrefix        `json:",omitempty"`
 	BasicAuth        *BasicAuth        `json:",omitempty"`

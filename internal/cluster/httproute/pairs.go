@@ -37,7 +37,7 @@ func newPairMatcher(matcher string, args []string) (Rule, error) {
 
 	name := textproto.CanonicalMIMEHeaderKey(args[0])
 	match := func(r *Request) bool { return slices.ContainsFunc(r.Header[name], accepts) }
-	return Rule{Match: match, Extended: isRegexp}, nil
+	return Rule{Match: match}, nil
 }
 
 // newQueryMatcherV2 reads Query(`a=1`, `b=`) as Traefik 2 does: all must match, and an empty value matches any.
@@ -65,7 +65,7 @@ func newQueryMatcher(name string, accepts func(string) bool) Rule {
 		}
 		return false
 	}
-	return Rule{Match: match, Extended: true}
+	return Rule{Match: match}
 }
 
 func unescapeQuery(text string) string {

@@ -33,8 +33,6 @@ type Rule struct {
 	// HostPatterns lists the arguments of HostRegexp. LimitsHosts is like OnlyHosts, but counts them too.
 	HostPatterns []string
 	LimitsHosts  bool
-	// Extended is as in [Route.IsExtended].
-	Extended bool
 	// NamesClients means that the rule admits some requests by their client's address, and not only excludes some.
 	NamesClients bool
 }
@@ -91,7 +89,6 @@ func either(a, b Rule) Rule {
 		OnlyHosts:    a.OnlyHosts && b.OnlyHosts,
 		HostPatterns: append(a.HostPatterns, b.HostPatterns...),
 		LimitsHosts:  a.LimitsHosts && b.LimitsHosts,
-		Extended:     a.Extended || b.Extended,
 		NamesClients: a.NamesClients || b.NamesClients,
 	}
 }
@@ -104,7 +101,6 @@ func both(a, b Rule) Rule {
 		OnlyHosts:    a.OnlyHosts || b.OnlyHosts,
 		HostPatterns: append(a.HostPatterns, b.HostPatterns...),
 		LimitsHosts:  a.LimitsHosts || b.LimitsHosts,
-		Extended:     a.Extended || b.Extended,
 		NamesClients: a.NamesClients || b.NamesClients,
 	}
 }
@@ -112,7 +108,7 @@ func both(a, b Rule) Rule {
 func (p *ruleParser) parseTerm() (Rule, error) {
 	if p.accept("!") {
 		inner, err := p.parseTerm()
-		return Rule{Match: func(r *Request) bool { return !inner.Match(r) }, Extended: inner.Extended}, err
+		return Rule{Match: func(r *Request) bool { return !inner.Match(r) }}, err
 	}
 
 	if p.accept("(") {

@@ -102,26 +102,3 @@ func FuzzParseRule(f *testing.F) {
 		}
 	})
 }
-
-func TestAnOlderEdgeBlocksAtLeastTheRequestsOfAnExtendedRoute(t *testing.T) {
-	const host = "Host(`a.org`)"
-	allow := Middleware{IPAllowList: &IPAllowList{IPStrategy: &IPStrategy{Depth: 1}}}
-	for _, tt := range []struct {
-		route Route
-		want  string // the rule of the blocked route
-	}{
-		{Route{Rule: host, Middlewares: []Middleware{{IPAllowList: &IPAllowList{}}}}, ""},
-		{Route{Rule: host + " && Header(`a`, `b`)"}, ""},
-		{Route{Rule: host, Middlewares: []Middleware{allow}}, host},
-		{Route{Rule: host, Middlewares: []Middleware{{Buffering: &Buffering{}}}}, host},
-		{Route{Rule: host, RawPath: true}, host},
-		{Route{Rule: host, Upstream: Upstream{HealthCheck: &HealthCheck{}}}, host},
-		{Route{Rule: host + " && !(Path(`/`) && Query(`a`))"}, host},
-		{Route{Rule: host + " || HeaderRegexp(`a`, `b`)"}, "PathPrefix(`/`)"},
-	} {
-		got := (&Config{Routes: []Route{tt.route}}).WithoutExtensions().Routes[0]
-		if got.IsExtended() || got.Blocked != (tt.want != "") || got.Blocked && got.Rule != tt.want {
-			t.Errorf("%+v: got %+v, want it blocked as %q", tt.route, got, tt.want)
-		}
-	}
-}

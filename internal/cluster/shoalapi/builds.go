@@ -41,8 +41,6 @@ type Builders struct {
 type Builder struct {
 	ID   string
 	Name string
-	// TakesContexts is unset for an older node, which would ignore Build.Contexts.
-	TakesContexts bool `json:",omitempty"`
 }
 
 // The bytes around a file's content. A client that finds the content changed ends its request instead.

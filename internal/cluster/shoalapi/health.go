@@ -15,7 +15,7 @@ type SwarmHealth struct {
 	Leader string
 	// Epoch advances with every `swarm init --force-new-cluster` and every restore from a backup.
 	Epoch uint64
-	// Level is the feature level that the records use, and that a manager must support; see cluster.Level.
+	// Level is the level of the oldest release that can read the cluster state.
 	Level int
 
 	Voters    int // managers with a vote in Raft

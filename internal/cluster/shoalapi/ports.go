@@ -3,8 +3,7 @@ package shoalapi
 // Ports lists the ports that Shoal opens on the swarm's nodes.
 type Ports struct {
 	Ports []OpenPort
-	// Endpoints lists the services' routes, and the ports that lead around a route's checks. Versions up to 0.6 leave
-	// it out.
+	// Endpoints lists the services' routes, and the ports that lead around a route's checks.
 	Endpoints []PublicEndpoint `json:",omitempty"`
 	// Silent lists the nodes whose dropped packets and plain containers are missing.
 	Silent []UncheckedNode `json:",omitempty"`

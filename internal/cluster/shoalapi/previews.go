@@ -32,10 +32,8 @@ type Preview struct {
 	EndsAt time.Time
 	// Shared is that of the rules.
 	Shared []string `json:",omitempty"`
-	// Egress is the widest egress list that its services may have. Managers of 0.4.0 leave it empty.
+	// Egress is the widest egress list that its services may have.
 	Egress string `json:",omitempty"`
-	// MountsTimeZone means that its services may mount the node's time zone read-only. That needs 0.7.0 on every node.
-	MountsTimeZone bool `json:",omitempty"`
 	// ParentHosts lists the host names of the parent's routes.
 	ParentHosts []string `json:",omitempty"`
 	// Warnings says where the preview is more open than a new one would be.

@@ -52,12 +52,12 @@ type StackRestorePlan struct {
 	// Point identifies the restore point, and PlannedOn is the number of the stack's latest revision.
 	Point     string
 	PlannedOn int
-	// Name is the point's [TimelineEntry.Name]. Versions up to 0.6 ignore a request's Name, and leave this out.
+	// Name is the point's [TimelineEntry.Name].
 	Name string `json:",omitempty"`
 	// Revision is the number of the revision that comes back, and At the time of the restore point.
 	Revision int
 	At       time.Time
-	// Before and IsUndo repeat the request's choice. Versions before 0.6 ignore that, and leave these out.
+	// Before and IsUndo repeat the request's choice.
 	Before  int              `json:",omitempty"`
 	IsUndo  bool             `json:",omitempty"`
 	Volumes []RestoredVolume `json:",omitempty"`
@@ -92,7 +92,7 @@ type StackCheckpoint struct {
 	At           time.Time
 	Took         time.Duration
 	Volumes      []RestoredVolume
-	// Option selects it in `stack rollback --with-data`, such as "--to 3". It may be empty in versions up to 0.6.
+	// Option selects it in `stack rollback --with-data`, such as "--to 3".
 	Option string `json:",omitempty"`
 	// IsChosen means that the command takes it without an option.
 	IsChosen bool `json:",omitempty"`

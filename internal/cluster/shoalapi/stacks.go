@@ -51,8 +51,6 @@ type Submission struct {
 	Variables *cluster.VariableUse `json:",omitempty"`
 	// VariableChange is stored with the submission, and taken back by its automatic rollback.
 	VariableChange *cluster.VariableChange `json:",omitempty"`
-	// Shaping is ignored. Clients of version 0.6 send it.
-	Shaping *Shaping `json:",omitempty"`
 	// BasedOn is the number of the revision whose stored files were read again, or 0. Secrets and configs that are not
 	// submitted get that revision's versions.
 	BasedOn int `json:",omitempty"`
@@ -203,13 +201,13 @@ type Stage struct {
 
 // Stack is the state of a stack.
 type Stack struct {
-	// TakesSubmissions is false while the swarm's upgrade to [cluster.Level5] is unfinished.
+	// TakesSubmissions is always true. Without it, the client of 0.7.0 would change the services one by one, and never
+	// learn that it is refused.
 	TakesSubmissions bool
+	// SupportsSafeDeploys is always true. Without it, that client's `compose restart` would stop all replicas at once.
+	SupportsSafeDeploys bool
 	// HasVariables means that a deploy must read [PathStackVariables].
 	HasVariables bool `json:",omitempty"`
-	// SupportsSafeDeploys is false while the upgrade to [cluster.Level6] is unfinished. The behaviors of 0.5
-	// need that level.
-	SupportsSafeDeploys bool `json:",omitempty"`
 	// IsProtected is set by a [Protection].
 	IsProtected bool `json:",omitempty"`
 	// Maintenance is set once the stack has been in maintenance, since the settings outlast that.
@@ -227,7 +225,7 @@ type Stack struct {
 	// Alerts lists those of the stack that fire and are not silenced, the worst first. A brief answer lacks them.
 	Alerts []cluster.AlertStatus `json:",omitempty"`
 
-	// Source is what the newest deploy has read that was not rolled back. Versions up to 0.6 leave it out.
+	// Source is what the newest deploy has read that was not rolled back.
 	Source StackSource `json:"Source,omitzero"`
 
 	Revisions []StackRevision // oldest first
@@ -235,8 +233,7 @@ type Stack struct {
 	RollbackTarget int `json:",omitempty"`
 	// Checkpoints lists the checkpoints that a [StackRestore] can choose, oldest first.
 	Checkpoints []StackCheckpoint `json:",omitempty"`
-	// Timeline lists the revisions and the versions of the data, oldest first. A brief answer lacks it, and so do
-	// versions up to 0.6.
+	// Timeline lists the revisions and the versions of the data, oldest first. A brief answer lacks it.
 	Timeline []TimelineEntry `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.
 	Stages   []Stage `json:",omitempty"`
@@ -278,7 +275,7 @@ type Outage struct {
 type StackService struct {
 	Name string
 	ID   string // empty if the rollout has yet to create it
-	// Verdict says whether the service is as it should be. Versions up to 0.6 leave it out.
+	// Verdict says whether the service is as it should be.
 	Verdict *Verdict `json:",omitempty"`
 	// State says how far its current spec has come: "up", "starting", "updating" or "failed". Reason says why.
 	State  string
@@ -289,7 +286,7 @@ type StackService struct {
 	EarlyFindings []cluster.Finding `json:",omitempty"`
 	// IsDown means that the service should serve, and has no task that runs and can be reached, even if it is starting.
 	IsDown bool `json:",omitempty"`
-	// Outage is set while a rollout has left the service without a ready task. Versions up to 0.6 leave it out.
+	// Outage is set while a rollout has left the service without a ready task.
 	Outage *Outage `json:",omitempty"`
 	// RequiresSignIn means that the edge admits only visitors who have signed in to the team's console.
 	// It is false if everybody can reach a port of the service. HasOpenPaths means that some paths are exempt.

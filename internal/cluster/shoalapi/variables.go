@@ -25,23 +25,6 @@ type VariableSetSummary struct {
 	UpdatedAt                   time.Time
 }
 
-// Shaping is what a client of version 0.6 has traced the unaccepted variables to. Later versions ignore it.
-type Shaping struct {
-	Variables []ShapingVariable `json:",omitempty"`
-}
-
-// ShapingVariable is an entry of [Shaping].
-type ShapingVariable struct {
-	cluster.VariableID
-	// Services has the full names of the services that depend on it, also through their volumes, networks, secrets and
-	// configs.
-	Services []string `json:",omitempty"`
-	// ShapesObjects means that the definition of a network, a secret or a config depends on it.
-	ShapesObjects bool `json:",omitempty"`
-	// ShapesAll means that it has a part in choosing the files or the profiles.
-	ShapesAll bool `json:",omitempty"`
-}
-
 // Variables describes what the swarm stores for a stack.
 type Variables struct {
 	cluster.VariableSet
@@ -54,8 +37,6 @@ type Variables struct {
 	AwaitsAcceptance []cluster.VariableID `json:",omitempty"`
 	// Acceptance is the fingerprint of Unaccepted, for [cluster.VariableChange.Accepts]. Only an admin gets it.
 	Acceptance string `json:",omitempty"`
-	// SupportsTemplates means that the swarm can store references between variables. It is false during an upgrade.
-	SupportsTemplates bool `json:",omitempty"`
 }
 
 // VariableEdit is a change of variables as `shoal env` makes it.

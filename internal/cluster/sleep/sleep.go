@@ -68,11 +68,10 @@ type State struct {
 	Shortage string    `json:",omitempty"`
 
 	// AwaitsStack means that the service is waking, and that its visitors wait for other services of its stack even if
-	// its own tasks are ready. It is a hint of level 8.
+	// its own tasks are ready.
 	AwaitsStack bool `json:",omitempty"`
 	// StopTime is the grace period of a task that was still stopping when the stack was asked for. Visitors wait that
-	// much longer. HasTrouble means that the service or a dependency cannot start, as on a lost node. Both are hints of
-	// level 8.
+	// much longer. HasTrouble means that the service or a dependency cannot start, as on a lost node.
 	StopTime   time.Duration `json:",omitempty"`
 	HasTrouble bool          `json:",omitempty"`
 }

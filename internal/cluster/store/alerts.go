@@ -25,11 +25,6 @@ func (s *Snapshot) Alerts(now time.Time, withCleared bool) cluster.AlertList {
 		return cmp.Or(cmp.Compare(a.Rank(), b.Rank()), b.Since.Compare(a.Since), cmp.Compare(a.What, b.What))
 	})
 
-	if !s.HasLevel(cluster.Level3) {
-		list.Warnings = append(list.Warnings,
-			"alerts are off until you upgrade all managers and run 'shoal swarm finish-upgrade'")
-	}
-
 	return list
 }
 

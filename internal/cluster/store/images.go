@@ -100,7 +100,7 @@ func (s *Snapshot) ReadyHolders(img *cluster.Image) []string {
 
 func (s *Snapshot) isReady(nodeID string) bool {
 	n, ok := Get[*cluster.Node](s, nodeID)
-	return ok && n.Status.State == swarm.NodeStateReady && n.FeatureLevel() >= cluster.Level4
+	return ok && n.Status.State == swarm.NodeStateReady
 }
 
 // IsSought reports whether the records know no way to get an image, so that every node is asked for it.

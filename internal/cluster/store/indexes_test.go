@@ -116,18 +116,13 @@ func checkAgainstScans(t *rapid.T, snap *store.Snapshot) {
 		t.Fatalf("the ingress network is %v, want the first of %v", got, ingresses)
 	}
 
-	zoned := scan(snap, func(n *cluster.Node) bool { return n.Zone() != "" })
-	if got := snap.HasZones(); got != (len(zoned) > 0) {
-		t.Fatalf("HasZones is %v with %d nodes in zones", got, len(zoned))
-	}
-
 	var managers []string
 	for n := range store.List[*cluster.Node](snap) {
 		if n.Spec.Role == swarm.NodeRoleManager || n.ManagerStatus != nil {
 			managers = append(managers, n.Description.Hostname)
 		}
 	}
-	if got := snap.OldManagers(cluster.Level4); !slices.Equal(got, managers) {
+	if got := snap.OldManagers(cluster.Level); !slices.Equal(got, managers) {
 		t.Fatalf("the old managers are %v, want %v", got, managers)
 	}
 }

@@ -86,7 +86,7 @@ type taskIn struct {
 	Labels rawView
 }
 
-// decodeUndated decodes a task without the time of its status. A leader of feature level 1 stores any time that a node
+// decodeUndated decodes a task without the time of its status. A leader of 0.1.0 has stored any time that a node
 // reports, even one after the year 9999, which cannot be read back.
 func (w *taskIn) decodeUndated(data []byte) error {
 	var undated struct {

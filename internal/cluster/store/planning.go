@@ -11,7 +11,6 @@ const (
 	byNodeEvents = "node events"
 	byHostPorts  = "host ports"
 	byReleased   = "released"
-	byZoned      = "zoned"
 )
 
 // The values of the byNodeEvents index.
@@ -38,21 +37,6 @@ func (s *Snapshot) ServicesWithHostPorts() iter.Seq[*cluster.Service] {
 // ReleasedClaims returns the claims that are released and not yet deleted.
 func (s *Snapshot) ReleasedClaims() iter.Seq[*cluster.Claim] {
 	return listByIndex[*cluster.Claim](s, byReleased, byReleased)
-}
-
-// HasZones reports whether any node is in a zone.
-func (s *Snapshot) HasZones() bool {
-	for range listByIndex[*cluster.Node](s, byZoned, byZoned) {
-		return true
-	}
-	return false
-}
-
-func zonedMark(o cluster.Object) string {
-	if o.(*cluster.Node).Zone() != "" {
-		return byZoned
-	}
-	return ""
 }
 
 // nodeEventsReason returns why a service depends on nodes on which it has no task, or "" if it does not.

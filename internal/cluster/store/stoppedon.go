@@ -18,7 +18,7 @@ func (s *Snapshot) NoteStop(svc *cluster.Service) {
 			places = append(places, cluster.SlotNode{Slot: t.Slot, Node: t.NodeID})
 		}
 	}
-	if len(places) == 0 || !s.ManagersSupport(cluster.Level7) {
+	if len(places) == 0 {
 		return
 	}
 

@@ -101,7 +101,7 @@ func newSchema() (s tableSet) {
 			{name: bySleep, value: sleepMark},
 			{name: byStack, value: stackMark},
 		},
-		cluster.KindNode:  {{name: byManager, value: managerMark}, {name: byZoned, value: zonedMark}},
+		cluster.KindNode:  {{name: byManager, value: managerMark}},
 		cluster.KindClaim: {{name: byReleased, value: releasedMark}},
 		cluster.KindVolume: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Volume).Name }},

@@ -38,20 +38,16 @@ func Record(tx *store.Tx, who roles.Person) {
 	Write(tx, who, entries...)
 }
 
-// Write adds the entries, unless an upgrade of the swarm is unfinished. It never makes tx conflict with another.
+// Write adds the entries. It never makes tx conflict with another.
 func Write(tx *store.Tx, who roles.Person, entries ...cluster.Audit) {
-	if len(entries) == 0 || !tx.HasLevel(cluster.Level3) {
+	if len(entries) == 0 {
 		return
 	}
 
 	unique := cluster.NewID()[:10] // concurrent transactions start from the same index
-	share, keepsShares := findShare(tx.Snapshot, who), tx.ManagersSupport(cluster.Level8)
+	share := findShare(tx.Snapshot, who)
 	for i, entry := range entries {
 		entry.Share = cmp.Or(entry.Share, share)
-		if !keepsShares {
-			entry.Share = ""
-		}
-
 		entry.ID = entryID(tx, unique, i)
 		entry.Who = who.Name
 		entry.Via = who.Via

@@ -84,10 +84,6 @@ func KeyRead(snap *store.Snapshot, who roles.Person, object cluster.Kind, name s
 
 // Room returns how many more such entries the log takes. The snapshot must not be a transaction's.
 func (l Limited) Room(snap *store.Snapshot) int {
-	if !snap.HasLevel(cluster.Level3) {
-		return 0
-	}
-
 	room, e := l.Most, l.Entry
 	for a := range snap.AuditNewestFirst() {
 		if room == 0 || a.CreatedAt.Before(l.Since) {

@@ -193,7 +193,7 @@ func hasDrawingEdge(snap *store.Snapshot, svc *cluster.Service) bool {
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		if edge.Spec.RunsOn(n) && n.FeatureLevel() >= cluster.Level4 {
+		if edge.Spec.Selects(n) {
 			return true
 		}
 	}

@@ -24,7 +24,7 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	w := &world{Swarm: plantest.New(t)}
 	w.end = w.Now.Add(4*time.Second - usage.Interval)
-	w.Node("n1", func(n *cluster.Node) { n.Spec.Role, n.Level = swarm.NodeRoleManager, cluster.Level4 })
+	w.Node("n1", func(n *cluster.Node) { n.Spec.Role, n.Level = swarm.NodeRoleManager, cluster.Level })
 	w.Node("n2")
 
 	edge := &cluster.Edge{Enabled: true}
@@ -181,9 +181,6 @@ func TestTheTimeRunsWithoutAnEdgeThatDraws(t *testing.T) {
 		},
 		"no route": func(w *world) {
 			plantest.Change(w.Swarm, "web", func(s *cluster.Service) { s.Spec.Labels = nil })
-		},
-		"0.2.0": func(w *world) {
-			plantest.Change(w.Swarm, "n1", func(n *cluster.Node) { n.Level = cluster.Level3 })
 		},
 	} {
 		w := newWorld(t)

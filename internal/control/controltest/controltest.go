@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
 	"shoal.dev/shoal/internal/control/reconcile/hold"
@@ -30,12 +31,12 @@ func New(t testing.TB, reg control.Registries) (*control.Control, *store.Store) 
 	t.Helper()
 	s := store.New()
 	store.NewLocal(s)
-	node := &cluster.Node{}
+	node := &cluster.Node{Level: cluster.Level}
 	node.ID, node.Description.Hostname = "node1id", "node1"
 	node.Spec = swarm.NodeSpec{Role: swarm.NodeRoleManager, Availability: swarm.NodeAvailabilityActive}
 	node.Status.State = swarm.NodeStateReady
 	node.ManagerStatus = &swarm.ManagerStatus{Addr: "198.18.0.1:2377"}
-	sw := &cluster.Swarm{}
+	sw := &cluster.Swarm{Level: cluster.Level}
 	sw.ID = "swarmid"
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		tx.Write(store.Create(node))
@@ -50,6 +51,7 @@ func New(t testing.TB, reg control.Registries) (*control.Control, *store.Store) 
 	c.Activate(&control.Manager{
 		NodeID:      "node1id",
 		Store:       s,
+		Migrations:  Migrations{s},
 		ReadBarrier: func(context.Context) error { return nil },
 		Leader:      func() string { return "node1id" },
 		CheckDemote: func(string) error {
@@ -57,6 +59,19 @@ func New(t testing.TB, reg control.Registries) (*control.Control, *store.Store) 
 		},
 	})
 	return c, s
+}
+
+// Migrations implements [control.Migrations], and saves nothing.
+type Migrations struct{ Records *store.Store }
+
+// FinishUpgrade implements [control.Migrations].
+func (m Migrations) FinishUpgrade(ctx context.Context) (string, error) {
+	return "", migrate.FinishUpgrade(ctx, m.Records)
+}
+
+// Rehearse implements [control.Migrations].
+func (Migrations) Rehearse(ctx context.Context, fork *store.Store) error {
+	return migrate.Rehearse(ctx, fork)
 }
 
 // Workers is a swarm with the workers a and b, whose tasks do at once what they are told, and run until a test ends
@@ -73,12 +88,9 @@ func NewWorkers(t *testing.T, reg control.Registries) (*control.Control, *Worker
 	r := &Workers{Swarm: plantest.New(t)}
 	r.Store = records
 
-	plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.FounderLevel = cluster.Level })
-	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) {
-		n.Level, n.Spec.Availability = cluster.Level, swarm.NodeAvailabilityDrain
-	})
+	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
 	for _, id := range []string{"a", "b"} {
-		r.Node(id, func(n *cluster.Node) { n.Level = cluster.Level })
+		r.Node(id)
 	}
 	return c, r
 }

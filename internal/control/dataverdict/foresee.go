@@ -16,7 +16,7 @@ import (
 
 // MayStay reports whether a failed release of the service stays if it has changed files that cannot go back.
 func MayStay(s *cluster.Service) bool {
-	return cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData && !cluster.IsJob(&s.Spec) &&
+	return cluster.IsComposeMode(s.Spec.Labels) && !cluster.IsJob(&s.Spec) &&
 		MayUpgradeData(nil, s.ID, nil, &s.Spec)
 }
 

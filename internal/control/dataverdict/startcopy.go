@@ -29,7 +29,7 @@ type StartCopy struct {
 
 // PlanStartCopies returns the start copies that go with the checkpoint of the given volumes in a stack's rollout.
 func PlanStartCopies(snap *store.Snapshot, stack *cluster.Stack, checkpointed []string) (copies []StartCopy) {
-	if stack.IsProtected || !snap.HasLevel(cluster.Level7) {
+	if stack.IsProtected {
 		return nil
 	}
 
@@ -49,7 +49,7 @@ func PlanStartCopies(snap *store.Snapshot, stack *cluster.Stack, checkpointed []
 		}
 
 		home, isMember := snap.Node(running[0].NodeID)
-		if !isMember || home.FeatureLevel() < cluster.Level7 {
+		if !isMember {
 			continue
 		}
 
@@ -76,7 +76,7 @@ func isSingleServer(spec *swarm.ServiceSpec) bool {
 	isDatagramPort := func(p swarm.PortConfig) bool { return p.Protocol != "" && p.Protocol != "tcp" }
 	replicated := spec.Mode.Replicated
 	return replicated != nil && (replicated.Replicas == nil || *replicated.Replicas == 1) &&
-		cluster.BehaviorOf(spec.Labels).KeepsNewProgramOnItsData && !slices.ContainsFunc(cluster.PortsOf(spec), isDatagramPort)
+		cluster.IsComposeMode(spec.Labels) && !slices.ContainsFunc(cluster.PortsOf(spec), isDatagramPort)
 }
 
 // findStartCopy returns a service's start copy, with the volumes that are to have it. stack may be nil.

@@ -145,7 +145,7 @@ func MayUpgradeData(stack *cluster.Stack, serviceID string, before, after *swarm
 // NeedsEvidence reports whether a task runs a changed program or a migration in a revision that has not gone live, and
 // may reach data. Its node must then report its writes. stack may be nil.
 func NeedsEvidence(stack *cluster.Stack, s *cluster.Service, t *cluster.Task) bool {
-	if stack == nil || stack.Rollout == nil || !cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData {
+	if stack == nil || stack.Rollout == nil || !cluster.IsComposeMode(s.Spec.Labels) {
 		return false
 	}
 

@@ -32,7 +32,7 @@ func newLost(t *testing.T) *lost {
 		l.Put(&cluster.Swarm{})
 	}
 
-	plantest.Change(l.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.ID, s.Level = "old", cluster.Level3 })
+	plantest.Change(l.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.ID, s.Level = "old", cluster.Level })
 	l.Put(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "far", Address: "/far"}}, &cluster.Follow{ID: "shop"})
 	for _, id := range []string{"a", "b"} {
 		l.Node(id, func(n *cluster.Node) { n.Description.Hostname, n.Spec.Labels = id, map[string]string{"zone": id} })

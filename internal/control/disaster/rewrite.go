@@ -59,11 +59,8 @@ func RecordVolumes(ctx context.Context, records *store.Store) error {
 func Rewrite(ctx context.Context, records *store.Store, r *cluster.Restore, given cluster.BackupAccess) error {
 	snap := records.Snapshot()
 	sw := snap.Swarm().Clone().(*cluster.Swarm)
-	sw.Restore, sw.Level = r, max(sw.Level, cluster.Level5)
+	sw.Restore = r
 	pauses, _ := pauseUpdates(snap, &r.RestorePlan)
-	if given.UsesREST() || len(pauses) > 0 {
-		sw.Level = max(sw.Level, cluster.Level6)
-	}
 	if r.Drill {
 		sw.ID = cluster.NewID() // certificates name it, so the nodes of the two swarms refuse each other
 	}

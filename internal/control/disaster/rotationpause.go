@@ -15,11 +15,10 @@ import (
 // PauseForKeyRotation stops all that would deploy new code without any of the replaced keys, because the intruder may
 // have set it up: Git deployments with their previews, automatic image updates, and unfinished rollouts.
 func PauseForKeyRotation(tx *store.Tx, now time.Time) {
-	storesCause := tx.ManagersSupport(cluster.Level7)
 	for _, stored := range listGitDeployments(tx.Snapshot) {
 		// The new version of the record also ends a deploy that is under way.
 		f := cluster.ShallowCopy(stored)
-		f.IsPaused, f.PausedByRotation = true, storesCause
+		f.IsPaused, f.PausedByRotation = true, true
 		f.SupersedeAttempts(now)
 		tx.Write(store.PutBoth(f))
 	}
@@ -27,7 +26,7 @@ func PauseForKeyRotation(tx *store.Tx, now time.Time) {
 	updatedStacks, updatedServices := listImageUpdates(tx.Snapshot)
 	for _, s := range updatedServices {
 		paused := withPausedImageUpdates(s)
-		paused.Tag.PausedByRotation = storesCause
+		paused.Tag.PausedByRotation = true
 		tx.Write(store.PutState(paused))
 	}
 
@@ -39,7 +38,7 @@ func PauseForKeyRotation(tx *store.Tx, now time.Time) {
 
 		stack := stored.Clone().(*cluster.Stack)
 		if hasImageUpdates || bringsImageUpdates(stack) {
-			stack.PausesImageUpdates, stack.PausedByRotation = true, storesCause
+			stack.PausesImageUpdates, stack.PausedByRotation = true, true
 		}
 		if stack.IsRollingOut() {
 			stack.Rollout.Author.Accounts = []string{rollout.RotatedAccount}
@@ -98,10 +97,6 @@ func listResumeSteps(snap *store.Snapshot) (steps []shoalapi.ManualStep) {
 				"Otherwise check its commits, and resume it", describeGitDeployment(f), f.ID),
 			Command: "shoal stack sync " + f.ID,
 		})
-	}
-	if len(steps) > 0 && !snap.ManagersSupport(cluster.Level7) {
-		steps = append(steps, shoalapi.ManualStep{Action: "Do that before you change any secret: some managers are " +
-			"older, so the swarm still signs in to those Git hosts, and deploys their previews"})
 	}
 
 	stacks, services := listImageUpdates(snap)

@@ -36,7 +36,7 @@ func (w *world) giveLargeTask(node string) {
 func openUnread(ctx context.Context, rt http.RoundTripper) <-chan error {
 	responded := make(chan error, 1)
 	go func() {
-		_, err := protocol.Open(ctx, rt, protocol.PathSession, protocol.SessionRequest{})
+		_, err := protocol.Open(ctx, rt, protocol.PathSession, protocol.SessionRequest{Level: cluster.Level})
 		responded <- err
 	}()
 
@@ -103,7 +103,7 @@ func TestANodeHasOnePlaceInTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "m1", "n1")
 		leader := w.startLeader()
-		ahead := protocol.SessionRequest{Epoch: 1, Version: w.store.Index() + 1} // waits for the manager to catch up
+		ahead := protocol.SessionRequest{Epoch: 1, Version: w.store.Index() + 1, Level: cluster.Level} // it has to wait
 		const requests = 30
 		ended := make(chan error, requests)
 		for range requests {

@@ -73,7 +73,7 @@ func numberedNetwork(i int) *cluster.Network {
 }
 
 func numberedNode(i int) *cluster.Node {
-	n := &cluster.Node{Index: uint16(i + 1), Level: cluster.Level4}
+	n := &cluster.Node{Index: uint16(i + 1), Level: cluster.Level}
 	n.Status.State = []swarm.NodeState{"ready", "disconnected"}[i%2]
 	n.ID, n.DataPathAddr, n.IngressAddr = fmt.Sprint("n", i), addrOn(9999, i).Addr(), addrOn(0, 63000+i).Addr()
 	return n
@@ -126,7 +126,7 @@ func changeRandomRecord(t *rapid.T, tx *store.Tx) {
 		task.Status.State = []swarm.TaskState{"running", "running", "starting", "assigned", "failed"}[pick(5)]
 		task.DesiredState = []swarm.TaskState{"running", "running", "shutdown"}[pick(3)]
 		task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: fmt.Sprint("containerid", pick(2))}
-		task.Labels = map[string]string{cluster.LabelReading: "compose", cluster.LabelCorrections: cluster.Corrections}
+		task.Labels = map[string]string{cluster.LabelReading: "compose"}
 		switch pick(10) {
 		case 8:
 			task.Side = &cluster.Side{}
@@ -226,7 +226,7 @@ func TestViewAgreesWithDerivingEverything(t *testing.T) {
 
 		var sent meshView
 		var received *network.Ingress
-		agents := []*overlayReceiver{newOverlayReceiver(cluster.Level7), newOverlayReceiver(cluster.Level8)}
+		agents := []*overlayReceiver{newOverlayReceiver()}
 		for range 40 {
 			f.write(func(tx *store.Tx) { changeRandomRecord(t, tx) })
 			events, _ := f.watcher.Take()
@@ -264,8 +264,8 @@ type overlayReceiver struct {
 	overlays []*network.Overlay
 }
 
-func newOverlayReceiver(level int) *overlayReceiver {
-	return &overlayReceiver{session: &session{node: "n0", level: level}}
+func newOverlayReceiver() *overlayReceiver {
+	return &overlayReceiver{session: &session{node: "n0", level: cluster.Level}}
 }
 
 // receive brings the node up to v, checks that it then has the networks of v, and returns the frame.
@@ -281,10 +281,7 @@ func (r *overlayReceiver) receive(fatalf func(string, ...any), v *view) *protoco
 		want = append(want, v.overlays[id].value)
 	}
 	if err != nil || !slices.EqualFunc(r.overlays, want, (*network.Overlay).Equal) {
-		fatalf("a node of level %d has %+v (%v), want %+v", r.session.level, r.overlays, err, want)
-	}
-	if r.session.level < cluster.Level8 && len(f.OverlayDeltas) > 0 {
-		fatalf("a node of level %d got a delta, which it would ignore", r.session.level)
+		fatalf("the node has %+v (%v), want %+v", r.overlays, err, want)
 	}
 	return f
 }
@@ -446,7 +443,7 @@ func newLargeNetwork(t testing.TB, services int) (f *viewFixture, toggleTask fun
 func TestOneTaskCostsAlikeOnALargerNetwork(t *testing.T) {
 	measure := func(services int) (allocations float64, deltaBytes int) {
 		f, toggleTask := newLargeNetwork(t, services)
-		agent := newOverlayReceiver(cluster.Level8)
+		agent := newOverlayReceiver()
 		agent.receive(t.Fatalf, f.view)
 
 		toggleTask()
@@ -472,9 +469,9 @@ func BenchmarkLargeNetwork(b *testing.B) {
 		for _, way := range []string{"whole", "incremental"} {
 			b.Run(fmt.Sprint(services, "/", way), func(b *testing.B) {
 				f, toggleTask := newLargeNetwork(b, services)
-				agent := newOverlayReceiver(cluster.Level8)
+				agent := newOverlayReceiver()
 				if way == "whole" {
-					agent.session.level, f.deriver.minServices = cluster.Level7, services+1
+					f.deriver.minServices = services + 1
 					clear(f.deriver.indexes)
 				}
 				agent.receive(b.Fatalf, f.view)

@@ -2,7 +2,6 @@ package dispatch
 
 import (
 	"net/netip"
-	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -18,9 +17,6 @@ type edgeView struct {
 	config *httproute.Config // keeps its pointer while it is unchanged
 	nodes  map[string]bool   // the nodes that serve, and thus may have the certificates' keys
 	from   reach.Sources
-
-	// older returns config for the nodes below Level4, always with the same pointer.
-	older func() *httproute.Config
 }
 
 // nextEdge derives the edge from snap, and reuses all of old that has not changed. backends holds the addresses of the
@@ -58,14 +54,11 @@ func nextEdge(old edgeView, snap *store.Snapshot, backends map[string][]netip.Ad
 	if old.config != nil {
 		next.config, _ = httproute.Diff(old.config, next.config).Apply(old.config) // a change fits its own origin
 	}
-	if config := next.config; config != old.config {
-		next.older = sync.OnceValue(func() *httproute.Config { return routes.ForOlderEdge(config) })
-	}
 
 	if isOutdated || changed.nodes || changed.all {
 		next.nodes = map[string]bool{}
 		for n := range store.List[*cluster.Node](snap) {
-			if settings.Spec.RunsOn(n) {
+			if settings.Spec.Selects(n) {
 				next.nodes[n.ID] = true
 			}
 		}
@@ -85,18 +78,12 @@ func (v edgeView) configFor(node string) *httproute.Config {
 // addEdgeChange adds any change of the node's edge to f and marks it as sent.
 func (sess *session) addEdgeChange(v *view, f *protocol.Frame) {
 	config := v.edge.configFor(sess.node)
-	if v.edge.from != reach.Anyone && sess.level < cluster.Level5 { // it would serve anyone
-		config = nil
-	}
-	if config != nil && sess.level < cluster.Level4 { // the node's record may predate a downgrade
-		config = v.edge.older()
-	}
 
 	switch {
 	case config == sess.edge:
 	case config == nil:
 		f.EdgeGone = true
-	case sess.edge == nil || sess.level < cluster.Level4:
+	case sess.edge == nil:
 		f.Edge = config
 	default:
 		f.EdgeChange = httproute.Diff(sess.edge, config)

@@ -22,7 +22,7 @@ func (w *world) createSites(count int) {
 	w.update(func(tx *store.Tx) {
 		for n := range store.List[*cluster.Node](tx.Snapshot) {
 			n = new(*n)
-			n.Level = cluster.Level4
+			n.Level = cluster.Level
 			tx.Write(store.PutState(n))
 		}
 	})
@@ -47,7 +47,7 @@ func costOfABackend(t *testing.T, sites int, withEdge bool) (bytes int, allocati
 		w := newWorld(t, "m1", "n1")
 		w.create(&cluster.Edge{Enabled: withEdge})
 		w.createSites(sites)
-		node, err := openSession(t, w.dial(w.startLeader(), "m1"), protocol.SessionRequest{Level: cluster.Level4})
+		node, err := openSession(t, w.dial(w.startLeader(), "m1"), protocol.SessionRequest{Level: cluster.Level})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,9 +108,8 @@ func TestChangesLeadToWhatANewSessionGets(t *testing.T) {
 		}
 
 		leader := w.startLeader()
-		node, older := open(leader, "m1", cluster.Level4), open(leader, "m2", cluster.Level3)
+		node := open(leader, "m1", cluster.Level)
 		config := node.next().Edge
-		older.next()
 
 		label := func(service, key, value string) func(*store.Tx) {
 			return func(tx *store.Tx) {
@@ -160,12 +159,9 @@ func TestChangesLeadToWhatANewSessionGets(t *testing.T) {
 			if err != nil || f.Edge != nil || next == config {
 				t.Fatalf("%s: got %+v, %v, want a change", step.what, f, err)
 			}
-			if f := older.next(); f.Edge == nil || f.EdgeChange != nil {
-				t.Fatalf("%s: an older node got %+v, want the whole", step.what, f)
-			}
 
 			config = next
-			fresh := open(w.startServer(w.dial(leader, "m3")), "m3", cluster.Level4)
+			fresh := open(w.startServer(w.dial(leader, "m3")), "m3", cluster.Level)
 			if missing := httproute.Diff(config, fresh.next().Edge); missing != nil {
 				t.Fatalf("%s: the changes lack %+v", step.what, *missing)
 			}

@@ -2,6 +2,7 @@ package dispatch_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -31,7 +32,7 @@ func newWorld(t testing.TB, nodes ...string) *world {
 	w := &world{t: t, store: store.New()}
 	store.NewLocal(w.store)
 	w.update(func(tx *store.Tx) {
-		sw := &cluster.Swarm{Epoch: 1}
+		sw := &cluster.Swarm{Epoch: 1, Level: cluster.Level}
 		tx.Write(store.Create(sw))
 		n := &cluster.Network{}
 		n.ID, n.Spec.Name, n.Spec.Ingress = "net", "ingress", true
@@ -39,7 +40,7 @@ func newWorld(t testing.TB, nodes ...string) *world {
 		n.DriverState.Options = map[string]string{"com.docker.network.driver.overlay.vxlanid_list": "4096"}
 		tx.Write(store.Create(n))
 		for i, id := range nodes {
-			n := &cluster.Node{Index: uint16(i + 1)}
+			n := &cluster.Node{Index: uint16(i + 1), Level: cluster.Level}
 			n.ID, n.Spec.Role = id, swarm.NodeRoleWorker
 			if id[0] == 'm' {
 				n.Spec.Role = swarm.NodeRoleManager
@@ -165,6 +166,7 @@ type stream struct {
 }
 
 func openSession(t testing.TB, rt http.RoundTripper, req protocol.SessionRequest) (*stream, error) {
+	req.Level = cmp.Or(req.Level, cluster.Level)
 	ctx, cancel := context.WithCancel(context.Background())
 	resp, err := protocol.Open(ctx, rt, protocol.PathSession, req)
 	if err != nil {

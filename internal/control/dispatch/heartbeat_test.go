@@ -11,7 +11,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/linktest"
 	"shoal.dev/shoal/internal/link/protocol"
@@ -80,13 +79,12 @@ func TestHeartbeatsShareARequestIfTheManagerAgrees(t *testing.T) {
 
 func TestALargeSwarmAtRestGetsFewKeepAlives(t *testing.T) {
 	tests := []struct {
-		name         string
-		nodes, level int
-		pauses       bool
+		name   string
+		nodes  int
+		pauses bool
 	}{
-		{"a small swarm", 3, cluster.Level5, false},
-		{"older agents", 100, cluster.Level4, false},
-		{"a large swarm", 100, cluster.Level5, true},
+		{"a small swarm", 3, false},
+		{"a large swarm", 100, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -97,7 +95,7 @@ func TestALargeSwarmAtRestGetsFewKeepAlives(t *testing.T) {
 					mustOpen(t, w.dial(leader, id))
 				}
 
-				s, err := openSession(t, w.dial(leader, "n0"), protocol.SessionRequest{Level: tt.level})
+				s, err := openSession(t, w.dial(leader, "n0"), protocol.SessionRequest{})
 				if err != nil {
 					t.Fatal(err)
 				}

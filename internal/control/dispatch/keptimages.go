@@ -85,7 +85,7 @@ func (v imageView) of(node string) *protocol.KeptImages { return cmp.Or(v.byNode
 
 // addImageChange adds any change of the node's images to f and marks it as sent.
 func (sess *session) addImageChange(v *view, f *protocol.Frame) {
-	if list := v.images.of(sess.node); list != sess.images && sess.level >= cluster.Level4 {
+	if list := v.images.of(sess.node); list != sess.images {
 		f.Images = cmp.Or(list, &protocol.KeptImages{})
 		sess.images = list
 	}

@@ -11,7 +11,7 @@ import (
 
 func TestAKeepersReasonIsRecordedAsAShortPrintableLine(t *testing.T) {
 	w := plantest.New(t)
-	w.Node("holder", func(n *cluster.Node) { n.Level = cluster.Level4 })
+	w.Node("holder")
 	w.Put(&cluster.Image{ID: "image", Keepers: []string{"holder", "keeper"}, Holders: []string{"holder"}})
 
 	reason := "no\x1b[2J space\nleft" + strings.Repeat("!", 1000)

@@ -23,7 +23,7 @@ func TestANodesTasksMayExceedAFrame(t *testing.T) {
 			w.create(task)
 		}
 
-		session, err := openSession(t, w.dial(w.startLeader(), "n1"), protocol.SessionRequest{Level: cluster.Level5})
+		session, err := openSession(t, w.dial(w.startLeader(), "n1"), protocol.SessionRequest{Level: cluster.Level})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
@@ -151,9 +150,9 @@ func (sess *session) addOverlayChanges(v *view, f *protocol.Frame) error {
 	return nil
 }
 
-// addOverlay adds a network to f: as a delta if the agent has an earlier state and can read deltas, or else whole.
+// addOverlay adds a network to f: as a delta if the agent has an earlier state, or else whole.
 func (sess *session) addOverlay(f *protocol.Frame, o *overlayView) error {
-	if sent := sess.overlays[o.value.ID]; sent != nil && sess.level >= cluster.Level8 {
+	if sent := sess.overlays[o.value.ID]; sent != nil {
 		delta, err := o.deltaSince(sent)
 		f.OverlayDeltas = append(f.OverlayDeltas, delta)
 		return err
@@ -176,10 +175,6 @@ func (s *Server) DesiredNetwork(node string) *network.Desired {
 	}
 
 	d := &network.Desired{Version: v.version, Self: node, Ingress: v.mesh.ingress}
-	if n, ok := store.Get[*cluster.Node](v.snap, node); ok {
-		d.Ingress = v.meshFor(n.FeatureLevel()).ingress
-	}
-
 	for _, id := range v.overlays.idsForNode(v.snap, node) {
 		d.Overlays = append(d.Overlays, v.overlays[id].value)
 	}

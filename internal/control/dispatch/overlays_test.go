@@ -46,7 +46,7 @@ func TestANodeKnowsTheNetworksOfItsTasks(t *testing.T) {
 			t.Helper()
 			for {
 				f := sess.next()
-				if !f.Complete && len(f.Overlays)+len(f.OverlaysGone) == 0 {
+				if !f.Complete && len(f.Overlays)+len(f.OverlayDeltas)+len(f.OverlaysGone) == 0 {
 					continue
 				}
 

@@ -22,8 +22,7 @@ type portListTracker struct {
 	sent   []network.PortList
 }
 
-// admitTask returns the task as the session's node is to get it, and notes its host-mode ports. A node that would
-// ignore the task's lists is told to stop it: the node's record may predate a downgrade.
+// admitTask returns the task as the session's node is to get it, and notes its host-mode ports.
 func (sess *session) admitTask(v *view, t *cluster.Task) *cluster.Task {
 	t = withoutProvisionalStop(v.snap, t)
 	if len(t.HostPorts) > 0 {
@@ -34,15 +33,6 @@ func (sess *session) admitTask(v *view, t *cluster.Task) *cluster.Task {
 		sess.lists.byTask[t.ID] = hostPortLists(v.snap, t, sess.lists.byTask[t.ID])
 	}
 
-	if sess.level >= cluster.Level5 || !cluster.StateBefore(t.DesiredState, swarm.TaskStateShutdown) {
-		return t
-	}
-
-	if t.NodeFeature().Level >= cluster.Level5 || len(sess.lists.byTask[t.ID]) > 0 {
-		t = cluster.ShallowCopy(t)
-		t.DesiredState = swarm.TaskStateShutdown
-		t.Version.Index = 0 // differs from what the node was sent
-	}
 	return t
 }
 
@@ -122,7 +112,7 @@ func (sess *session) addPortListChange(v *view, f *protocol.Frame) {
 	}
 
 	lists = firstOfEachPort(lists)
-	if sess.level >= cluster.Level5 && !slices.Equal(lists, sess.lists.sent) {
+	if !slices.Equal(lists, sess.lists.sent) {
 		f.PortLists = &protocol.PortLists{Lists: lists}
 		sess.lists.sent = lists
 	}
@@ -148,12 +138,4 @@ func (s *Server) notifyPortListsLocked(snap *store.Snapshot, e store.Event) {
 			sess.markDirtyLocked(t.ID)
 		}
 	}
-}
-
-// meshFor returns the routing mesh for a node of the given feature level.
-func (v *view) meshFor(level int) *meshView {
-	if level < cluster.Level5 {
-		return v.mesh.older()
-	}
-	return &v.mesh
 }

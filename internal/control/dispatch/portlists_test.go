@@ -1,7 +1,6 @@
 package dispatch_test
 
 import (
-	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -31,7 +30,7 @@ func openWithLists(t *testing.T, level int) (*world, *cluster.Service, *stream) 
 	// The node's record has the highest level when the second session begins.
 	leader := w.startLeader()
 	var worker *stream
-	for _, level := range []int{cluster.Level5, level} {
+	for _, level := range []int{cluster.Level, level} {
 		var err error
 		worker, err = openSession(t, w.dial(leader, "n1"), protocol.SessionRequest{Level: level})
 		if err != nil {
@@ -43,19 +42,9 @@ func openWithLists(t *testing.T, level int) (*world, *cluster.Service, *stream) 
 	return w, git, worker
 }
 
-func TestADowngradedNodeRunsNothingWithAList(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, _, worker := openWithLists(t, cluster.Level4)
-		f := worker.next()
-		if f.Edge != nil || len(f.Tasks) != 2 || slices.ContainsFunc(f.Tasks, (*cluster.Task).WantsToRun) {
-			t.Errorf("got the edge %v and the tasks %+v, want no edge and two tasks that stop", f.Edge, f.Tasks)
-		}
-	})
-}
-
 func TestAHostPortKeepsItsListUntilItsTaskHasGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, git, worker := openWithLists(t, cluster.Level5)
+		w, git, worker := openWithLists(t, cluster.Level)
 		if f := worker.next(); f.Edge == nil || len(f.PortLists.Lists) != 4 || f.PortLists.Lists[0].From != "private" {
 			t.Fatalf("got the edge %v and %+v, want the task's list and the edge's three", f.Edge, f.PortLists)
 		}

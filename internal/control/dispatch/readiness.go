@@ -25,26 +25,11 @@ const (
 	maxSourceLength   = 512
 )
 
-// readinessInputs is what the [cluster.Readiness] of every task depends on, besides its service.
-type readinessInputs struct {
-	storesDiagnosis bool // all managers keep what the nodes report about it
-	storesStartup   bool // they also keep the reports of Level7
-	hasEdge         bool // without the edge, no label defines a route
-}
-
-func readinessInputsOf(snap *store.Snapshot) readinessInputs {
-	return readinessInputs{
-		storesDiagnosis: snap.ManagersSupport(cluster.Level6),
-		storesStartup:   snap.ManagersSupport(cluster.Level7),
-		hasEdge:         snap.Edge() != nil,
-	}
-}
-
 // readinessOf returns what the task's node must know to judge whether it is ready, or nil if there is nothing.
 func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	isReplica := !t.IsSide() && t.JobIteration == nil
 	mayMigrate := t.IsStep() || (!t.IsSide() && t.JobIteration != nil)
-	if (!isReplica && !mayMigrate) || !v.readinessInputs.storesDiagnosis {
+	if !isReplica && !mayMigrate {
 		return nil
 	}
 
@@ -54,10 +39,9 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	}
 
 	stack := v.snap.StackOf(svc)
-	needsEvidence := v.readinessInputs.storesStartup && dataverdict.NeedsEvidence(stack, svc, t)
+	needsEvidence := dataverdict.NeedsEvidence(stack, svc, t)
 	if mayMigrate {
-		// An older node would take a hook for the first task of its service's start copy.
-		if node, ok := v.snap.Node(t.NodeID); !needsEvidence || !ok || node.FeatureLevel() < cluster.Level8 {
+		if !needsEvidence {
 			return nil
 		}
 		return &cluster.Readiness{ReportsWrites: true}
@@ -71,7 +55,7 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	}
 
 	readiness := cached.(*cluster.Readiness)
-	proxied := status.ListAwaitedProxiedPorts(spec, v.readinessInputs.hasEdge, t)
+	proxied := status.ListAwaitedProxiedPorts(spec, v.hasEdge, t)
 	if readiness != nil && len(proxied) > 0 {
 		readiness = new(*readiness)
 		readiness.Routed = slices.Concat(readiness.Routed, proxied)
@@ -112,26 +96,25 @@ func (v *view) deriveReadiness(spec *swarm.ServiceSpec) *cluster.Readiness {
 	}
 
 	// In every compatibility mode, the request that wakes a stack waits until its programs listen again.
-	behavior, maySleep := cluster.BehaviorOf(spec.Labels), cluster.MaySleep(spec)
+	isCompose, maySleep := cluster.IsComposeMode(spec.Labels), cluster.MaySleep(spec)
 
 	// A task on the host's network would report the sockets of the whole machine.
 	if !cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork) {
 		_, hasQueueLabel := spec.Labels[cluster.LabelQueueTimeout]
-		r.ReportsSockets = v.readinessInputs.storesStartup && (behavior.QueuesRequests || hasQueueLabel || maySleep)
+		r.ReportsSockets = isCompose || hasQueueLabel || maySleep
 		r.Published = cluster.PublishedTargets(spec)
-		if v.readinessInputs.hasEdge {
+		if v.hasEdge {
 			r.Routed = cluster.RoutedPorts(spec)
 		}
 	}
 
 	hasPorts := len(r.Routed)+len(r.Published) > 0
-	isWatched := v.readinessInputs.storesStartup && behavior.JudgesAtTheEnd
-	r.ReportsSettling = isWatched && !cluster.HasOwnMonitorPeriod(spec)
+	r.ReportsSettling = isCompose && !cluster.HasOwnMonitorPeriod(spec)
 	if !hasPorts && r.Timeout == 0 && !r.ReportsSockets && !r.ReportsSettling {
 		return nil
 	}
 
-	wantsToWait := (behavior.WaitsForPorts || maySleep) && cluster.WaitsForPorts(spec.Labels)
+	wantsToWait := (isCompose || maySleep) && cluster.WaitsForPorts(spec.Labels)
 	r.AwaitsPorts = wantsToWait && !sharesNetworkNamespace(v.snap, spec)
 	return r
 }
@@ -165,7 +148,7 @@ func (s *Server) notifyReadinessLocked(old, v *view, events []store.Event) {
 		}
 	}
 
-	if old != nil && old.readinessInputs != v.readinessInputs {
+	if old != nil && old.hasEdge != v.hasEdge {
 		for svc := range store.List[*cluster.Service](v.snap) {
 			markTasks(svc.ID)
 		}
@@ -214,40 +197,27 @@ func setDiagnosis(t *cluster.Task, st *protocol.TaskStatus) {
 	}
 }
 
-// setStartup copies what a report says about the task's start and its writes, within their size limits. keepsLevel7
-// and keepsLevel8 are false while a manager would drop the fields of that level.
-func setStartup(t *cluster.Task, st *protocol.TaskStatus, keepsLevel7, keepsLevel8 bool) {
-	t.Startup, t.Notes = cluster.Startup{}, nil
-	if !keepsLevel7 {
-		if t.Sockets != nil {
-			t.Sockets.IPv6Only = nil
-		}
-		return
-	}
-
+// setStartup copies what a report says about the task's start and its writes, within their size limits.
+func setStartup(t *cluster.Task, st *protocol.TaskStatus) {
 	var warnings []string
 	for _, warning := range st.Warnings[:min(len(st.Warnings), maxWarnings)] {
 		warnings = append(warnings, cluster.AlertText(warning))
 	}
-	t.Startup, t.Notes = st.Startup, cluster.NewTaskNotes(limitWrites(st.Writes, keepsLevel8), warnings)
-	if !keepsLevel8 {
-		t.Startup.IsResting, t.Startup.IsCalled = false, false
-	}
+	t.Startup, t.Notes = st.Startup, cluster.NewTaskNotes(limitWrites(st.Writes), warnings)
 
-	isKnownPhase := st.Stop == cluster.StopPending || st.Stop == cluster.StopIgnored
-	if keepsLevel8 && isKnownPhase {
+	if st.Stop == cluster.StopPending || st.Stop == cluster.StopIgnored {
 		t.Notes = t.Notes.WithStop(st.Stop)
 	}
 }
 
 // limitWrites returns a copy of a node's scan, or nil if it is too large. Without one, the volumes count as changed.
-func limitWrites(w *cluster.Writes, keepsLevel8 bool) *cluster.Writes {
+func limitWrites(w *cluster.Writes) *cluster.Writes {
 	if w == nil || len(w.Volumes) > maxScannedVolumes {
 		return nil
 	}
 
 	limited := &cluster.Writes{
-		HasNotConnected: w.HasNotConnected && keepsLevel8,
+		HasNotConnected: w.HasNotConnected,
 		IsFinal:         w.IsFinal,
 		IsUnvisited:     w.IsUnvisited,
 		HasConnected:    w.HasConnected,
@@ -259,7 +229,7 @@ func limitWrites(w *cluster.Writes, keepsLevel8 bool) *cluster.Writes {
 		}
 
 		limited.Volumes = append(limited.Volumes, source)
-		if keepsLevel8 && slices.Contains(w.Appended, source) {
+		if slices.Contains(w.Appended, source) {
 			limited.Appended = append(limited.Appended, source)
 		}
 	}

@@ -293,10 +293,6 @@ func (s *Server) commitReports(ctx context.Context, batch []*report) error {
 // planReports returns the changes for a batch. It skips duplicates, stale statuses and unknown tasks.
 func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Group {
 	tasks := map[string]*cluster.Task{}
-	keepsHints := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level5) })
-	keepsDiagnosis := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level6) })
-	keepsLevel7 := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level7) })
-	keepsLevel8 := sync.OnceValue(func() bool { return snap.ManagersSupport(cluster.Level8) })
 	nodes := map[string]*cluster.Node{}
 	now := s.cfg.Store.Now()
 
@@ -335,13 +331,11 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 			}
 
 			t.SetStatus(st.Status, now)
-			if st.ExposedPort != 0 && (snap.Edge() != nil || keepsLevel8()) { // the edge has raised the feature level
+			if st.ExposedPort != 0 {
 				t.ExposedPort = st.ExposedPort
 			}
-			if keepsDiagnosis() {
-				setDiagnosis(t, &st)
-				setStartup(t, &st, keepsLevel7(), keepsLevel8())
-			}
+			setDiagnosis(t, &st)
+			setStartup(t, &st)
 		}
 
 		if r.Facts == nil {
@@ -349,13 +343,7 @@ func (s *Server) planReports(snap *store.Snapshot, batch []*report) []store.Grou
 		}
 
 		facts := *r.Facts
-		if (facts.Boot != cluster.NodeBoot{} || facts.Uplink != cluster.Uplink{}) && !keepsHints() {
-			facts.Boot, facts.Uplink = cluster.NodeBoot{}, cluster.Uplink{}
-		}
 		facts.UnsupportedLimits = keepKnownLimits(facts.UnsupportedLimits)
-		if len(facts.UnsupportedLimits) > 0 && !keepsLevel7() {
-			facts.UnsupportedLimits = nil
-		}
 		if outer := facts.Uplink.NAT.Outer; outer.IsValid() {
 			facts.Addr = outer.String()
 		}

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -49,7 +50,7 @@ var (
 // session's goroutine uses them.
 type session struct {
 	node   string
-	level  int           // the feature level that the agent has reported
+	level  int           // the level of the agent's release
 	wake   chan struct{} // capacity 1
 	cancel context.CancelCauseFunc
 	dirty  map[string]struct{} // tasks that may have changed; guarded by Server.mu
@@ -86,6 +87,10 @@ func (sess *session) addTask(v *view, f *protocol.Frame, t *cluster.Task) {
 		t.Readiness = readiness
 	}
 
+	if sess.level < cluster.Level {
+		t = migrate.ForPreviousRelease(t)
+	}
+
 	f.Tasks = append(f.Tasks, v.withTaskDefaults(t))
 }
 
@@ -117,6 +122,12 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	var req protocol.SessionRequest
 	if err := protocol.DecodeRequest(w, r, &req); err != nil {
 		writeError(w, http.StatusBadRequest, fmt.Errorf("reading a session request: %w", err))
+		return
+	}
+
+	// The agent keeps its containers and tries again, whereas StatusForbidden would mean that it was removed.
+	if err := cluster.CheckNodeLevel(req.Description.Hostname, req.Level); err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
 		return
 	}
 
@@ -181,7 +192,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 
 	cancel(err)
 	if errors.Is(err, protocol.ErrFrameTooLarge) {
-		log.Error("the node gets no assignments: upgrade it, or scale down its largest services", "error", err)
+		log.Error("the node gets no assignments: scale down its largest services", "error", err)
 	}
 
 	log.Debug("agent session ended", "reason", err)
@@ -243,6 +254,13 @@ func epochOf(snap *store.Snapshot) uint64 {
 		return sw.Epoch
 	}
 	return 0
+}
+
+func (s *Server) hasSession(node string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	return s.sessions[node] != nil
 }
 
 // registerSession makes sess the node's only session and returns its initial view. Every change after that view will
@@ -333,7 +351,7 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 		s.mu.Lock()
 		v, dirty := s.view, sess.dirty
 		sess.dirty = nil // take ownership of the map
-		mayPause := len(s.sessions) >= manySessions && sess.level >= cluster.Level5
+		mayPause := len(s.sessions) >= manySessions
 		s.mu.Unlock()
 
 		f, changed, err := sess.incrementalFrame(v, dirty)
@@ -361,7 +379,7 @@ func (s *Server) streamChanges(ctx context.Context, w http.ResponseWriter, sess 
 
 // completeFrame builds a session's first frame, which has all of the node's assignments.
 func (sess *session) completeFrame(v *view) (*protocol.Frame, error) {
-	sess.mesh = *v.meshFor(sess.level)
+	sess.mesh = v.mesh
 	sess.managers = v.managers
 	sess.period = v.period
 
@@ -452,12 +470,12 @@ func (sess *session) incrementalFrame(v *view, dirty map[string]struct{}) (*prot
 	}
 
 	var err error
-	f.Mesh, err = v.meshFor(sess.level).updateSince(sess.mesh)
+	f.Mesh, err = v.mesh.updateSince(sess.mesh)
 	if err != nil {
 		return nil, false, err
 	}
 
-	sess.mesh = *v.meshFor(sess.level)
+	sess.mesh = v.mesh
 	sess.addPortListChange(v, f)
 	sess.addEdgeChange(v, f)
 	sess.addVolumeChange(v, f)
@@ -499,12 +517,7 @@ func (s *Server) encodePart(ctx context.Context, f *protocol.Frame, isComplete b
 }
 
 func (s *Server) sendFrame(ctx context.Context, w http.ResponseWriter, sess *session, f *protocol.Frame) error {
-	parts := []*protocol.Frame{f}
-	if sess.level >= cluster.Level5 {
-		parts = f.Split()
-	}
-
-	for _, part := range parts {
+	for _, part := range f.Split() {
 		part.Now = s.cfg.Store.Now()
 		b, err := s.encodePart(ctx, part, f.Complete)
 		if err != nil {

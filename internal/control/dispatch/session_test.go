@@ -336,7 +336,7 @@ func TestWhoMayHaveASession(t *testing.T) {
 
 		// A node is admitted if its record arrives shortly after its certificate.
 		time.AfterFunc(time.Second, func() {
-			n := &cluster.Node{}
+			n := &cluster.Node{Level: cluster.Level}
 			n.ID, n.Spec.Role = "new", swarm.NodeRoleWorker
 			w.create(n)
 		})

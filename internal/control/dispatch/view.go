@@ -37,8 +37,8 @@ type view struct {
 	logDriver     *swarm.Driver // the swarm's default, or nil
 	isDrill       bool
 
-	readinessInputs readinessInputs
-	readiness       sync.Map // caches a *cluster.Readiness by *swarm.ServiceSpec, since that takes parsing labels
+	hasEdge   bool     // without the edge, no label defines a route
+	readiness sync.Map // caches a *cluster.Readiness by *swarm.ServiceSpec, since that takes parsing labels
 }
 
 // meshView is the routing mesh in a view. Its serial changes whenever the mesh does.
@@ -47,7 +47,6 @@ type meshView struct {
 	ingress *network.Ingress
 	encoded func() ([]byte, error) // encodes ingress, once
 	deltas  *deltaCache
-	older   func() *meshView // returns the view for nodes below Level5, with the same serial
 }
 
 func newMeshView(serial uint64, ingress *network.Ingress) meshView {
@@ -56,9 +55,6 @@ func newMeshView(serial uint64, ingress *network.Ingress) meshView {
 		ingress: ingress,
 		encoded: sync.OnceValues(func() ([]byte, error) { return store.Marshal(ingress) }),
 		deltas:  &deltaCache{},
-		older: sync.OnceValue(func() *meshView {
-			return new(newMeshView(serial, ingress.WithoutListedPorts().WithoutUplinks()))
-		}),
 	}
 }
 
@@ -175,7 +171,7 @@ func (s *Server) buildView(
 		managers: slices.Clone(s.cfg.Managers()),
 		overlays: overlaySet{},
 
-		readinessInputs: readinessInputsOf(snap),
+		hasEdge: snap.Edge() != nil,
 	}
 	if sw := snap.Swarm(); sw != nil {
 		v.epoch, v.isDrill = sw.Epoch, sw.IsDrill()

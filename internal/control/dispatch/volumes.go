@@ -338,8 +338,6 @@ func planVolumeReports(snap *store.Snapshot, batch []*report) []store.Change {
 				continue
 			}
 
-			reported.IsObstructed = reported.IsObstructed && snap.ManagersSupport(cluster.Level8)
-
 			v := cmp.Or(changed[id], stored)
 			if last := v.Reports[r.NodeID]; reported.Epoch < min(last.Epoch, v.Epoch) || equalEncoding(last, reported) {
 				continue

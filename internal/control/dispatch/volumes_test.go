@@ -201,7 +201,7 @@ func TestOnlyTheTargetOfAMoveGetsTheRegistryLogin(t *testing.T) {
 		w.create(task, svc, &cluster.Credentials{ID: svc.ID, Auth: map[string]string{"docker.io/library/pg": "login"}})
 		w.update(func(tx *store.Tx) {
 			sw := *tx.Swarm()
-			sw.Level = cluster.Level3
+			sw.Level = cluster.Level
 			tx.Write(store.PutBoth(&sw))
 		})
 		w.updateVolume(func(v *cluster.Volume) { v.Moving = &cluster.VolumeMove{To: "n3", Source: cluster.SourceHome} })

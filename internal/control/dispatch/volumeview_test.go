@@ -19,7 +19,7 @@ func TestVolumesDerivedInStepsEqualThoseFromScratch(t *testing.T) {
 	nodes := []string{"a", "b", "c"}
 	rapid.Check(t, func(r *rapid.T) {
 		w := plantest.New(t)
-		w.Put(&cluster.Swarm{Level: cluster.Level3})
+		w.Put(&cluster.Swarm{Level: cluster.Level})
 		w.Service("db", 1, func(s *cluster.Service) { s.DefaultData = cluster.DataFollow })
 		watch, snap := w.Store.Watch()
 		defer watch.Close()

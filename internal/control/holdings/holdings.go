@@ -63,7 +63,7 @@ func (h holder) isNamed(name string) bool {
 	return name != "" && (isAccount || slices.Contains(h.names, name))
 }
 
-// hasMade reports whether the holder has made a credential. One from before [cluster.Level8] has only a name.
+// hasMade reports whether the holder has made a credential. One from before 0.7.0 has only a name.
 func (h holder) hasMade(createdBy, creatorAccount string) bool {
 	if creatorAccount != "" && h.account != "" {
 		// A person with a grant for her address may have acted as a group's member.
@@ -81,7 +81,7 @@ func (h holder) hasOpenInvitation(a *cluster.Account, now time.Time) bool {
 }
 
 // CreatorAccount returns the account that makes a person an admin, to be stored with a credential that they create. It
-// returns "" for a user of a manager's own API, and while a manager would drop the field.
+// returns "" for a user of a manager's own API.
 //
 // It fails if the role has ended during the request, since [End] has run by then and would miss the credential.
 func CreatorAccount(snap *store.Snapshot, who roles.Person) (string, error) {
@@ -96,11 +96,8 @@ func CreatorAccount(snap *store.Snapshot, who roles.Person) (string, error) {
 		}
 
 		i := slices.IndexFunc(s.Accounts, func(id string) bool { return roles.IsAdminAccount(snap, id) })
-		switch {
-		case i >= 0 && snap.ManagersSupport(cluster.Level8):
+		if i >= 0 {
 			return s.Accounts[i], nil
-		case i >= 0:
-			return "", nil
 		}
 	}
 	return "", errdefs.ErrPermissionDenied.WithMessage(who.Name + " is no longer signed in as an admin")

@@ -38,8 +38,9 @@ func compareCredentials(before, after *Inventory) (found []Loss) {
 	for _, old := range before.services {
 		for _, s := range findSuccessors(old, before, after) {
 			keepsData := func(target string) bool { return s.writesAt(target, old.data[target].location) }
-			if slices.ContainsFunc(sortedKeys(old.data), keepsData) {
-				found = slices.Concat(found, compareSecrets(old, s), comparePasswords(old, s, stored))
+			if slices.ContainsFunc(sortedKeys(old.data), keepsData) || getsNewRules(old, s) {
+				changed := append(compareSecrets(old, s), comparePasswords(old, s, stored)...)
+				found = append(found, markNewRules(old, s, changed...)...)
 			}
 		}
 	}

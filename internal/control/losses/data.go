@@ -65,7 +65,7 @@ func compareData(before, after *Inventory) (found []Loss) {
 	for _, old := range before.services {
 		for _, target := range sortedKeys(old.data) {
 			if loss, isLost := comparePath(old, target, before, after); isLost {
-				found = append(found, loss)
+				found = append(found, markNewRules(old, after.find(old.name), loss)...)
 			}
 		}
 	}

@@ -125,16 +125,6 @@ func listLocalNames(inputs *cluster.Inputs) map[string][]string {
 	return names
 }
 
-// IgnoredVariables returns the loss of a deploy whose client is too old to read the stack's stored variables.
-func IgnoredVariables() Loss {
-	return Loss{
-		Kind:     shoalapi.AllowEmptyValues, // the kind that such a client can allow
-		Text:     "this client does not read the variables that the swarm stores for the stack",
-		Advice:   "deploy with version 0.5 or later",
-		IsSevere: true,
-	}
-}
-
 // appendForNames appends the loss with the names at the end of its text, if there are any.
 func appendForNames(found []Loss, names []string, loss Loss) []Loss {
 	if len(names) == 0 {

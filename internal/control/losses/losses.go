@@ -105,6 +105,8 @@ type Loss struct {
 	Text, Advice string
 	// IsSevere means that it is refused even if no stack is protected.
 	IsSevere bool
+	// IsFromNewRules means that it may come from an upgrade of Shoal, and not from the user, so it is always refused.
+	IsFromNewRules bool
 	// OnlyWarns means that it is never refused, not even by a protected stack.
 	OnlyWarns bool
 	// HarmsProtected means that another stack suffers it, and that one is protected.

@@ -44,7 +44,7 @@ func (r Rules) Judge(l Loss) shoalapi.Loss {
 	}
 	switch {
 	case l.OnlyWarns, allows(l.Kind), allows(widerKinds[l.Kind]):
-	case r.IsProtected, l.HarmsProtected, l.IsSevere && r.RefusesSevere:
+	case r.IsProtected, l.HarmsProtected, l.IsFromNewRules, l.IsSevere && r.RefusesSevere:
 		judged.Verdict = shoalapi.LossRefused
 	case r.Asks:
 		judged.Verdict = shoalapi.LossAsks

@@ -12,7 +12,6 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/hold"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/images"
-	"shoal.dev/shoal/internal/control/reconcile/level"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
@@ -41,7 +40,6 @@ func All() []reconcile.Planner {
 		images.Planner{},
 		reap.Planner{},
 		authority.Planner{},
-		level.Planner{},
 		alert.Planner{},
 	}
 }

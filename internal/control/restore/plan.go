@@ -272,13 +272,10 @@ func checkRestorable(snap *store.Snapshot, v *cluster.Volume, move *cluster.Volu
 			host, homes.Ref(snap, v))
 	case !isUp(move.To):
 		return fmt.Errorf("%s is down: wait for that node, or run 'shoal volume forget %s'", host, v.Name)
-	case target.FeatureLevel() < cluster.Level6 && move.Source != cluster.SourceBackup,
-		target.FeatureLevel() < cluster.Level7 && move.Source == cluster.SourceAside:
-		return fmt.Errorf("%s needs a newer version of Shoal", host)
 	case isNew && homes.Load(snap).Occupies(move.To, v.Name):
 		return fmt.Errorf("%s has another volume of that name", host)
 	case isNew:
-		return homes.CheckVersion(target)
+		return nil
 	case v.Moving != nil && v.Moving.Stack != move.Stack: // this restore supersedes an earlier one
 		return errors.New("it is moving: wait, or run 'shoal volume move --cancel'")
 	case v.HomeReport().External:

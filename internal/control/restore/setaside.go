@@ -125,41 +125,8 @@ func completeRecord(snap *store.Snapshot, stack *cluster.Stack, v setAsideVolume
 	return v
 }
 
-// FindReplacedRecord returns the record of a former home that [cluster.Stack.Replaced] describes, or false.
-func FindReplacedRecord(stack *cluster.Stack, volumeID string, f cluster.FormerHome) (cluster.SetAsideData, bool) {
-	replaced := cmp.Or(stack.Replaced, &cluster.ReplacedData{})
-	i := slices.IndexFunc(replaced.Volumes, func(r cluster.ReplacedVolume) bool {
-		return r.ID == volumeID && r.Node == f.Node && r.Epoch == f.Epoch
-	})
-	if i < 0 {
-		return cluster.SetAsideData{}, false
-	}
-
-	// The data has also seen the revisions that failed between its own and the restore.
-	before := replaced.Revision + 1
-	for _, o := range stack.Outcomes {
-		if _, isRestore := findRestore(o); isRestore && o.Number > replaced.Revision {
-			before = o.Number
-			break
-		}
-	}
-
-	return cluster.SetAsideData{
-		Cause:      cluster.SetAsideByRestore,
-		Revision:   replaced.Revision,
-		RevisionID: replaced.RevisionID,
-		State:      replaced.State,
-		Before:     before,
-		DataMark:   replaced.Volumes[i].DataMark,
-	}, true
-}
-
-// inferRecord returns the record of data that was set aside below [cluster.Level8], as far as other fields tell it.
+// inferRecord returns the record of data that was set aside without one, as far as other fields tell it.
 func inferRecord(stack *cluster.Stack, v setAsideVolume) (data cluster.SetAsideData) {
-	if replaced, ok := FindReplacedRecord(stack, v.record.ID, v.FormerHome); ok {
-		return replaced
-	}
-
 	for _, o := range stack.Outcomes {
 		if slices.Contains(o.SetAside, v.name()) {
 			data.Cause, data.Revision, data.RevisionID, data.Before = cluster.SetAsideByRollback, o.Number, o.ID, o.Number+1
@@ -247,7 +214,7 @@ func (h *History) newPointOfCode(data cluster.SetAsideData) (*Point, error) {
 
 // describeUndo returns the plan's note on how to undo a restore, if that will be possible.
 func describeUndo(snap *store.Snapshot, stack string) []string {
-	if !snap.HasLevel(cluster.Level7) || findStack(snap, stack).LastServed().ID == "" {
+	if findStack(snap, stack).LastServed().ID == "" {
 		return nil
 	}
 	return []string{"To undo this afterwards: 'shoal stack rollback --with-data --undo " + stack + "'"}

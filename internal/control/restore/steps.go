@@ -19,8 +19,8 @@ func (h *History) findOutcome(number int) cluster.Outcome {
 	return cluster.Outcome{Number: number}
 }
 
-// findRestore returns what a revision has restored, or false if it is no restore.
-func findRestore(o cluster.Outcome) (cluster.RestoreOutcome, bool) {
+// FindRestore returns what a revision has restored, or false if it is no restore.
+func FindRestore(o cluster.Outcome) (cluster.RestoreOutcome, bool) {
 	if o.Restore.Before != 0 {
 		return o.Restore, true
 	}
@@ -37,7 +37,7 @@ func findRestore(o cluster.Outcome) (cluster.RestoreOutcome, bool) {
 
 // describeWayBack returns the origin of a revision that is a rollback or a restore, or else "".
 func describeWayBack(o cluster.Outcome) string {
-	if _, isRestore := findRestore(o); isRestore || strings.HasPrefix(o.Origin, "rollback to ") {
+	if _, isRestore := FindRestore(o); isRestore || strings.HasPrefix(o.Origin, "rollback to ") {
 		return o.Origin
 	}
 	return ""
@@ -57,7 +57,7 @@ func (h *History) listLineage(before int) (lineage []cluster.Outcome) {
 
 	for _, number := range slices.Backward(slices.Compact(numbers)) {
 		o := h.findOutcome(number)
-		switch restored, isRestore := findRestore(o); {
+		switch restored, isRestore := FindRestore(o); {
 		case number >= before:
 		case h.isBeingRestored(number): // a client that has lost its connection must find the same step again
 		case restored.IsDone:
@@ -82,7 +82,7 @@ func (h *History) isBeingRestored(revision int) bool {
 func (h *History) hasGoneBack() bool {
 	lineage := h.listPresentLineage()
 	return slices.ContainsFunc(h.outcomes, func(o cluster.Outcome) bool {
-		restored, _ := findRestore(o)
+		restored, _ := FindRestore(o)
 		return restored.IsDone && !h.isBeingRestored(o.Number) && (len(lineage) == 0 || o.Number > lineage[0].Number)
 	})
 }

@@ -39,7 +39,6 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		checkVolumeLabels(was.Mounts, c.Mounts),
 		checkVolumeLabelsKept(was.Mounts, c.Mounts),
 		f.checkVolumesNotTakenOver(old, spec),
-		f.checkTimeZoneCreation(was, c),
 		f.checkBackupsFollowed(old, spec),
 		f.checkFreezeKept(old, spec),
 		f.checkImages(old, spec),

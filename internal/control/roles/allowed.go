@@ -70,10 +70,10 @@ var allowedLabels = []string{
 	"shoal.stack.revision", "shoal.sticky", "shoal.data", "shoal.copies", "shoal.every", "shoal.recover-after",
 	"shoal.pre-start", "shoal.post-start", "shoal.pre-stop", "shoal.owner", cluster.LabelFill, "shoal.http.log",
 	"shoal.data.overlap", cluster.LabelCompatible, "shoal.http.raw-path", "shoal.reading", cluster.LabelMode,
-	"shoal.corrections", "shoal.image.check", "shoal.image.action",
+	cluster.LabelEarlierRules, "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
 	cluster.LabelTogether, cluster.LabelVolumesFrom, cluster.LabelContainerName, cluster.LabelHostPaths,
-	cluster.LabelBehavior, cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout,
+	cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout,
 	cluster.LabelCheckpoint, cluster.LabelFreeze, cluster.LabelSignIn, cluster.LabelSleepAfter,
 	cluster.LabelSignInOpen, cluster.LabelSignInOrigins,
 }

@@ -50,10 +50,6 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		if isRotatedTask(e) {
 			return nil // written along with its service
 		}
-	case cluster.KindSwarm:
-		if isHarmlessRise(e) {
-			return nil // written along with what needs the level
-		}
 	case cluster.KindEdge:
 		if ChangesOnlyGuards(e) {
 			return nil // written along with a service
@@ -110,19 +106,6 @@ func ChangesOnlyGuards(e store.Event) bool {
 	rest := *edge
 	rest.Meta, rest.StateVersion = old.Meta, old.StateVersion
 	rest.RemovedGuards, rest.ClosedRouters = old.RemovedGuards, old.ClosedRouters
-	return sameEncoding(&rest, old)
-}
-
-// isHarmlessRise reports whether a change to the swarm only raises its level, and ends no upgrade's way back.
-func isHarmlessRise(e store.Event) bool {
-	old, _ := e.Old.(*cluster.Swarm)
-	raised, _ := e.New.(*cluster.Swarm)
-	if old == nil || raised == nil || raised.Level <= old.Level || raised.Level > old.FounderLevel {
-		return false
-	}
-
-	rest := *raised
-	rest.Level = old.Level
 	return sameEncoding(&rest, old)
 }
 

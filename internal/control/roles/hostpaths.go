@@ -3,16 +3,13 @@ package roles
 import (
 	"cmp"
 	"fmt"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/privilege"
 )
@@ -82,38 +79,6 @@ func (f fence) checkRestricted(t *cluster.Task) error {
 	if source := policy.FindUnrestricted(policy.For(f.snap, f.stack), &t.Spec); source != "" {
 		return fmt.Errorf("the bind mount of %q from before its grant: replace the task with 'shoal policy apply %s'",
 			source, f.stack)
-	}
-	return nil
-}
-
-// FindNodeThatCreatesTimeZone returns a node that makes a folder in place of a missing /etc/timezone, or nil. Versions
-// before 0.7.0 do; later ones leave such a mount out.
-func FindNodeThatCreatesTimeZone(snap *store.Snapshot) *cluster.Node {
-	for n := range store.List[*cluster.Node](snap) {
-		if n.FeatureLevel() < cluster.Level8 {
-			return n
-		}
-	}
-	return nil
-}
-
-// checkTimeZoneCreation refuses a new mount of the time zone for which a node could create a folder in /etc.
-func (f fence) checkTimeZoneCreation(old, c *swarm.ContainerSpec) error {
-	creates := func(m mount.Mount) bool {
-		return cluster.IsTimeZoneFile(m) && m.BindOptions != nil && m.BindOptions.CreateMountpoint
-	}
-
-	for _, m := range c.Mounts {
-		isSame := func(o mount.Mount) bool { return creates(o) && path.Clean(o.Source) == path.Clean(m.Source) }
-		if !creates(m) || slices.ContainsFunc(old.Mounts, isSame) {
-			continue
-		}
-
-		if n := FindNodeThatCreatesTimeZone(f.snap); n != nil {
-			return fmt.Errorf("the bind mount of %q, which the older version on %s would create as a folder if it is "+
-				"missing: upgrade that node, or set create_host_path: false",
-				m.Source, cmp.Or(n.Description.Hostname, n.ID))
-		}
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (v *View) reviseVerdicts() {
 		if s == nil || c.Progress != cluster.ChangeMade || v.verdicts[c.Name].State == status.Failed {
 			continue
 		}
-		if !cluster.BehaviorOf(s.Spec.Labels).JudgesAtTheEnd || toleratesFailures(&s.Spec) {
+		if !cluster.IsComposeMode(s.Spec.Labels) || toleratesFailures(&s.Spec) {
 			continue
 		}
 

@@ -58,7 +58,7 @@ func (v *View) Outage(name string) *shoalapi.Outage {
 func (v *View) findPatience(s *cluster.Service, tasks []*cluster.Task) (patience time.Duration) {
 	isRelease := v.isStaged() && v.Activity() == ChangingServices && v.changes[s.Spec.Name] != nil
 	isReplacing := !transition.IsRollback(s) && !s.KeepsPrevious()
-	if !isRelease || !isReplacing || !cluster.BehaviorOf(s.Spec.Labels).HasReadyTimeout {
+	if !isRelease || !isReplacing || !cluster.IsComposeMode(s.Spec.Labels) {
 		return 0
 	}
 

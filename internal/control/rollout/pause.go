@@ -12,7 +12,7 @@ import (
 )
 
 // RotatedAccount replaces the accounts of an unfinished rollout's author in a key rotation. No account can have this
-// name, so the rollout stops like one whose author has lost the role, also under an older leader.
+// name, so the rollout stops like one whose author has lost the role.
 const RotatedAccount = "(keys rotated)"
 
 // IsPausedByRotation reports whether a key rotation has paused a Git deployment, or that of a preview's parent. Until a
@@ -83,7 +83,7 @@ func ExplainImageUpdates(snap *store.Snapshot, s *cluster.Service, now time.Time
 func describeStop(snap *store.Snapshot, name string) string {
 	var stopped []string
 	for _, s := range snap.StackServices(name) {
-		if cluster.BehaviorOf(s.Spec.Labels).RemembersStops && IsStoppedByUser(snap, s) {
+		if cluster.IsComposeMode(s.Spec.Labels) && IsStoppedByUser(snap, s) {
 			stopped = append(stopped, s.Spec.Name)
 		}
 	}

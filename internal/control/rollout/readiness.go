@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// The checks in this file are for services with the behaviors of 0.5. They end a rollout whose update would
+// The checks in this file are for services in the mode "compose". They end a rollout whose update would
 // otherwise wait forever, or succeed with a site that nobody can reach.
 
 // findDeadPort returns the trouble with a change that points a route or a published port at a container port on which
@@ -25,7 +25,7 @@ func (v *View) findDeadPort(c *cluster.ServiceChange) *Trouble {
 	if s == nil || c.Spec == nil || c.Progress != cluster.ChangeWaits {
 		return nil
 	}
-	if !cluster.BehaviorOf(c.Spec.Labels).WaitsForPorts || !cluster.WaitsForPorts(c.Spec.Labels) {
+	if !cluster.IsComposeMode(c.Spec.Labels) || !cluster.WaitsForPorts(c.Spec.Labels) {
 		return nil
 	}
 
@@ -53,7 +53,7 @@ func (v *View) findDeadPort(c *cluster.ServiceChange) *Trouble {
 // findHopelessStart returns the trouble with a changed service for whose tasks waiting is of no use, or nil.
 func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 	s := v.services[c.Name]
-	if !cluster.BehaviorOf(c.Spec.Labels).HasReadyTimeout || v.verdicts[c.Name].State == status.Up {
+	if !cluster.IsComposeMode(c.Spec.Labels) || v.verdicts[c.Name].State == status.Up {
 		return nil
 	}
 

@@ -35,7 +35,7 @@ func ListHealthy(snap *store.Snapshot, stack *cluster.Stack) (names []string) {
 	v := Look(snap, stack, r.StartedAt)
 	for _, name := range r.Unchanged {
 		s := v.services[name]
-		isChecked := s != nil && cluster.BehaviorOf(s.Spec.Labels).RechecksUnchanged && s.JobStatus == nil
+		isChecked := s != nil && cluster.IsComposeMode(s.Spec.Labels) && s.JobStatus == nil
 		// Only a service that is up falls asleep.
 		if isChecked && (v.verdicts[name].State == status.Up || intent.OfSleep(s).IsAboutSleep()) {
 			names = append(names, name)
@@ -67,10 +67,10 @@ func (v *View) haveChangesSettled() bool {
 	return v.IsWritten() && len(v.listUnfinished()) == 0 && !slices.ContainsFunc(v.rollout.Changes, isStopping)
 }
 
-// canAnswer reports whether a task runs on a node whose daemon is there, and is new enough to understand the request.
+// canAnswer reports whether a task runs on a node whose daemon is there.
 func (v *View) canAnswer(t *cluster.Task) bool {
 	n, ok := v.snap.Node(t.NodeID)
-	return ok && status.IsRunning(v.snap, t) && !n.IsStopped() && n.FeatureLevel() >= cluster.Level6
+	return ok && status.IsRunning(v.snap, t) && !n.IsStopped()
 }
 
 // owesRecheck reports whether this rollout has asked a task, and no health check has passed since.

@@ -21,10 +21,6 @@ type mode struct {
 var modes = []mode{
 	{"swarm", nil},
 	{"compose", map[string]string{cluster.LabelReading: "compose"}},
-	{"0.4", map[string]string{cluster.LabelReading: "compose", cluster.LabelCorrections: "0.4"}},
-	{"0.5", map[string]string{
-		cluster.LabelReading: "compose", cluster.LabelCorrections: "0.4", cluster.LabelBehavior: "0.5",
-	}},
 }
 
 // TestScenarios pins the decisions of a release. Each file is one way in which a service goes back, and

@@ -198,7 +198,7 @@ func (v *View) Reruns() (reruns []*cluster.ServiceChange) {
 		mayFinish := !status.RestartsAlways(&s.Service) && !cluster.MustKeepRunning(&s.Spec) &&
 			!cluster.Scheduled(&s.Spec)
 		isChanging := s.KeepsPrevious() || v.awaitsChange(name)
-		if !mayFinish || isChanging || !cluster.BehaviorOf(s.Spec.Labels).DeploysInStages {
+		if !mayFinish || isChanging || !cluster.IsComposeMode(s.Spec.Labels) {
 			continue
 		}
 

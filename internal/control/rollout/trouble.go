@@ -126,7 +126,7 @@ func (v *View) findFailure(c *cluster.ServiceChange) *Trouble {
 // describeFailedTask returns why the task that has ended an update failed, or "". The update's message has only the
 // task's ID, and the stack's history outlasts the task. The mode "swarm" keeps Docker's words.
 func (v *View) describeFailedTask(s *cluster.Service) string {
-	if !cluster.BehaviorOf(s.Spec.Labels).NamesFailedTask || cluster.ParseUpdateMessage(s.UpdateStatus).FailedTask == "" {
+	if !cluster.IsComposeMode(s.Spec.Labels) || cluster.ParseUpdateMessage(s.UpdateStatus).FailedTask == "" {
 		return ""
 	}
 
@@ -160,7 +160,7 @@ func (v *View) Fail(service, reason string) *Trouble {
 func allowsRollback(c *cluster.ServiceChange) bool {
 	spec := cmp.Or(c.Spec, c.Before)
 	action := cmp.Or(spec.UpdateConfig, &swarm.UpdateConfig{}).FailureAction
-	isExplicit := cluster.BehaviorOf(spec.Labels).RollsBackByDefault && action == swarm.UpdateFailureActionRollback
+	isExplicit := cluster.IsComposeMode(spec.Labels) && action == swarm.UpdateFailureActionRollback
 	return isExplicit || cluster.RollsBackByDefault(spec)
 }
 

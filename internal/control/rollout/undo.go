@@ -196,8 +196,8 @@ func (v *View) judgeData(c *cluster.ServiceChange, to *swarm.ServiceSpec) datave
 		return dataverdict.Verdict{}
 	}
 
-	// In the older compatibility modes no node scans a volume, so any new template counts.
-	if !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
+	// In the mode swarm no node scans a volume, so any new template counts.
+	if !cluster.IsComposeMode(c.Spec.Labels) {
 		return dataverdict.Verdict{KeepsNewProgram: len(template.WrittenVolumes(inForce)) > 0}
 	}
 
@@ -213,7 +213,7 @@ func (v *View) judgeData(c *cluster.ServiceChange, to *swarm.ServiceSpec) datave
 // isSoundReaderOfNewData reports whether a changed service, which must exist, has not failed, and reads data that stays
 // with its writer. A reader that has failed goes back, because its earlier code may still work.
 func (v *View) isSoundReaderOfNewData(c *cluster.ServiceChange) bool {
-	if !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData || v.verdicts[c.Name].State == status.Failed {
+	if !cluster.IsComposeMode(c.Spec.Labels) || v.verdicts[c.Name].State == status.Failed {
 		return false
 	}
 
@@ -231,7 +231,7 @@ func (v *View) isInTheWay(c, pruned *cluster.ServiceChange) bool {
 func (v *View) judgeHeirs(changes, pruned []*cluster.ServiceChange) map[*cluster.ServiceChange]dataverdict.Verdict {
 	heirs := map[*cluster.ServiceChange]dataverdict.Verdict{}
 	for _, c := range changes {
-		if c.Spec == nil || v.services[c.Name] == nil || !cluster.BehaviorOf(c.Spec.Labels).KeepsNewProgramOnItsData {
+		if c.Spec == nil || v.services[c.Name] == nil || !cluster.IsComposeMode(c.Spec.Labels) {
 			continue
 		}
 

@@ -28,7 +28,7 @@ const (
 
 // BeginWriteCheck returns the check that must precede the undo of a failure, or nil if the undo can decide at once.
 func (v *View) BeginWriteCheck(t *Trouble) *cluster.WriteCheck {
-	if !t.GoesBack || v.Activity() != ChangingServices || !v.snap.ManagersSupport(cluster.Level7) {
+	if !t.GoesBack || v.Activity() != ChangingServices {
 		return nil
 	}
 
@@ -59,7 +59,7 @@ func (v *View) mayYetGoBack(s *cluster.Service) bool {
 
 	isOutOfReach := func(t *cluster.Task) bool {
 		n, ok := v.snap.Node(t.NodeID)
-		canScan := ok && !n.IsStopped() && !n.IsDownFor(t.ID) && n.FeatureLevel() >= cluster.Level7
+		canScan := ok && !n.IsStopped() && !n.IsDownFor(t.ID)
 		return !canScan || (t.WantsToRun() && !t.MatchesService(s))
 	}
 

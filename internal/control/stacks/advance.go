@@ -163,7 +163,7 @@ func (d draft) recordChangedServices(stack *cluster.Stack) {
 	for i := range len(stack.Outcomes) - 1 {
 		stack.Outcomes[i].LiveAt, stack.Outcomes[i].Changed = time.Time{}, nil
 	}
-	if stack.Rollout.IsRollback || !d.snapshot().ManagersSupport(cluster.Level7) {
+	if stack.Rollout.IsRollback {
 		return
 	}
 
@@ -185,7 +185,7 @@ func (d draft) noteAccess(c *cluster.ServiceChange) {
 	c.AccessDigest = ""
 	s, exists := store.Get[*cluster.Service](d.snapshot(), c.ID)
 	willWrite := c.Spec != nil && c.Progress != cluster.ChangeMade
-	if exists && willWrite && d.snapshot().ManagersSupport(cluster.Level6) {
+	if exists && willWrite {
 		c.AccessDigest = cluster.ExposureOf(&s.Spec).Digest()
 	}
 }
@@ -206,8 +206,8 @@ func (d draft) askForHealthChecks(r *cluster.Rollout, tasks []*cluster.Task) {
 	})
 }
 
-// findSuccessor returns the trouble of a rollout whose revision is not the stack's latest, or nil. Older clients save
-// revisions by themselves, and every client's `stack rm` removes them.
+// findSuccessor returns the trouble of a rollout whose revision is not the stack's latest, or nil. Every client's
+// `stack rm` removes the revisions.
 func findSuccessor(snap *store.Snapshot, stack *cluster.Stack) *rollout.Trouble {
 	if _, exists := store.Get[*cluster.Config](snap, stack.Latest().ID); !exists {
 		return &rollout.Trouble{State: cluster.RevisionSuperseded, Reason: "it was removed"}
@@ -246,9 +246,7 @@ func (d draft) makeMoves(
 
 		encoded, _ := store.Marshal(move.Spec) // it has just been stored
 		move.Progress, hasMoved = move.To, true
-		if d.snapshot().ManagersSupport(cluster.Level6) {
-			move.MovedAt = d.m.Store.Now()
-		}
+		move.MovedAt = d.m.Store.Now()
 		d.noteAccess(move.ServiceChange)
 		*room -= len(encoded)
 	}
@@ -368,18 +366,16 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 		return goesBack || slices.Contains(undo.Stayed, name)
 	})
 	r.Undo, o.Stayed = undo.Changes, slices.Concat(stayedBefore, undo.Stayed)
-	if d.snapshot().ManagersSupport(cluster.Level6) {
-		o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
-	}
-	o.SetAside = undo.SetAside                                                                // only Level7 has start copies
-	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)] // only Level7 reports any
+	o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
+	o.SetAside = undo.SetAside
+	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)]
 
 	o.State, o.Service, o.WentBack = t.State, t.Service, t.GoesBack
 	o.Reason = asOutcomeText(d.snapshot(), stack.ID, reason)
 	if t.State == cluster.RevisionFailed {
 		d.recordEvidence(stack)
 	}
-	if len(o.Stayed) > 0 && d.snapshot().ManagersSupport(cluster.Level8) {
+	if len(o.Stayed) > 0 {
 		o.OtherWriters = dataverdict.ListOtherWriters(d.snapshot(), stack)
 	}
 	if len(r.Undo) > 0 {
@@ -390,10 +386,6 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 // recordEvidence notes what a failed revision has done to the data. That happens at the failure, and again after the
 // undo, which has stopped the last tasks but may have removed a service.
 func (d draft) recordEvidence(stack *cluster.Stack) {
-	if !d.snapshot().ManagersSupport(cluster.Level8) {
-		return
-	}
-
 	o, found := stack.Latest(), dataverdict.Summarize(d.snapshot(), stack)
 	o.Connected, o.HostFolders = addSorted(o.Connected, found.Connected...), found.HostFolders
 	o.LeftFiles, o.HasOnlyAppended, o.LeftDataAlone = found.LeftFiles, found.HasOnlyAppended, found.LeftDataAlone

@@ -74,7 +74,7 @@ func TestFailedStepReachesNothingElse(t *testing.T) {
 
 		r.want("s_api.1=1 s_old.1=1 s_web.1=1 s_worker.1=1")
 		r.wantTarget("s_web", 80)
-		for _, s := range r.wantHistory("1=superseded 2=failed").Services {
+		for _, s := range r.wantHistory("1=live 2=failed").Services {
 			if s.Revision != 1 || s.Name != "s_web" && cluster.ImageOf(&r.service(s.Name).Spec) != "v:1" {
 				r.Errorf("got %+v, want the spec of revision 1", s)
 			}
@@ -92,6 +92,7 @@ func TestPausedUpdateLeavesOldTasksTheirPort(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		slowly := func(s *swarm.ServiceSpec) {
 			s.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Delay: time.Hour, Monitor: time.Hour}
+			s.UpdateConfig.FailureAction = swarm.UpdateFailureActionPause
 		}
 		r.submit(part("web", 1, withReplicas(2), serving(80)))
 		r.submit(part("web", 2, withReplicas(2), serving(81), slowly))
@@ -114,6 +115,7 @@ func TestRevisionGoesBackAsAWhole(t *testing.T) {
 		r.want("s_cache.1=2 s_db.1=2 s_web.1=1 s_web.pre-start.1=3")
 
 		r.end("s_web.pre-start.1", 1)
+		r.passWithoutScans()
 		r.want("s_cache.1=1 s_db.1=2 s_web.1=1")
 		o := r.wantHistory("1=superseded 2=superseded 3=failed").Revisions[2]
 		if !o.WentBack || !slices.Equal(o.Stayed, []string{"s_db"}) || o.Service != "s_web" {
@@ -151,7 +153,11 @@ func TestFailedCanariesHaveOneReason(t *testing.T) {
 }
 
 func TestPrunedServiceGivesWayAndReturns(t *testing.T) {
-	for name, shared := range map[string]specOption{"volume": mounting("data"), "port": serving(5432)} {
+	compatibleData := func(s *swarm.ServiceSpec) {
+		mounting("data")(s)
+		s.Labels[cluster.LabelCompatible] = "true"
+	}
+	for name, shared := range map[string]specOption{"volume": compatibleData, "port": serving(5432)} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
 				r.submit(part("db", 1, shared), part("web", 1))
@@ -167,7 +173,7 @@ func TestPrunedServiceGivesWayAndReturns(t *testing.T) {
 				r.want("s_pg.1=2 s_web.1=1 s_web.pre-start.1=2")
 				r.end("s_web.pre-start.1", 1)
 				r.want("s_db.1=1 s_web.1=1")
-				r.wantHistory("1=superseded 2=failed")
+				r.wantHistory("1=live 2=failed")
 			})
 		})
 	}
@@ -225,7 +231,8 @@ func TestAwaitedServiceIsAStep(t *testing.T) {
 
 				release(2)
 				r.end("s_migrate", 1) // after the monitor period
-				r.wantHistory("1=superseded 2=failed")
+				before := map[string]string{"compose": "live", "swarm": "superseded"}[name]
+				r.wantHistory("1=" + before + " 2=failed")
 				release(2)
 				r.want("s_migrate.1=2 s_web.1=1")
 
@@ -234,8 +241,7 @@ func TestAwaitedServiceIsAStep(t *testing.T) {
 				r.rollBack("s_migrate")
 				r.end("s_migrate", 0) // the old migration's success releases nothing
 				r.want("s_web.1=2")
-				second := map[string]string{"compose": "live", "swarm": "superseded"}[name]
-				r.wantHistory("1=superseded 2=" + second + " 3=failed")
+				r.wantHistory("1=superseded 2=" + before + " 3=failed")
 
 				release(4)
 				r.rollBackStack()
@@ -273,6 +279,7 @@ func TestRepeatedDeployKeepsItsStep(t *testing.T) {
 		r.end("s_web.pre-start.1", 0)
 		r.want("s_db.1=db:1 s_mailer.1=db:1 s_web.1=1 s_worker.1=1")
 		r.wantStatus("s_web", "") // no task was replaced for its port
+		r.reportAs("s_db", swarm.TaskStateRunning, func(t *cluster.Task) { t.Rechecked = t.Recheck })
 		r.wantHistory("1=live")
 	})
 }

@@ -35,14 +35,14 @@ func TestADeployStartsAServiceThatHasUsedUpItsAttempts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				r.submit(safePart("web", 1, c.options...))
+				r.submit(part("web", 1, c.options...))
 				r.wantHistory("1=live")
 				for _, code := range c.exits {
 					r.end("s_web", code)
 				}
 				before, _ := r.Store.Snapshot().ServiceByName("s_web")
 
-				r.submit(safePart("web", 1, c.options...))
+				r.submit(part("web", 1, c.options...))
 				after, _ := r.Store.Snapshot().ServiceByName("s_web")
 				if got := !cluster.SameTasks(&before.Spec, &after.Spec); got != c.starts {
 					r.Fatalf("the deploy replaces the tasks: got %t, want %t", got, c.starts)

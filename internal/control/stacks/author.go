@@ -14,9 +14,6 @@ import (
 // authorOf returns the author of a rollout that a person submits, with the accounts that give them their roles.
 func authorOf(snap *store.Snapshot, who roles.Person, stack string) (cluster.Author, error) {
 	author := cluster.Author{Name: who.Name, Via: who.Via, Grants: who.Grants}
-	if !snap.ManagersSupport(cluster.Level6) {
-		return author, nil
-	}
 
 	switch who.Via {
 	case "git":

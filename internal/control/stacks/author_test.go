@@ -26,7 +26,7 @@ func (r stackRig) write(c store.Change) {
 // startAsAnna submits a second revision that has updated db and now runs a migration. It returns its author's account.
 func (r stackRig) startAsAnna(via string, grant cluster.Grant) *cluster.Account {
 	r.Helper()
-	r.submit(safePart("db", 1), safePart("web", 1), safePart("old", 1))
+	r.submit(part("db", 1), part("web", 1), part("old", 1))
 
 	who := roles.Person{Name: "anna", Via: via, Grants: []cluster.Grant{grant}}
 	r.write(store.Create(&cluster.Account{ID: "anna", Grants: who.Grants}))
@@ -36,7 +36,7 @@ func (r stackRig) startAsAnna(via string, grant cluster.Grant) *cluster.Account 
 		r.write(store.Create(&cluster.Follow{ID: "s", Owner: cluster.FollowOwner{Accounts: []string{"anna"}}}))
 	}
 
-	next := stackOf(safePart("db", 2), safePart("web", 2, migrating, dependingOn("db")), safePart("new", 2))
+	next := stackOf(part("db", 2), part("web", 2, migrating, dependingOn("db")), part("new", 2))
 	if _, err := r.stacks.SubmitStack(roles.WithPerson(r.Context(), who), "s", next); err != nil {
 		r.Fatal(err)
 	}

@@ -17,14 +17,6 @@ import (
 	"shoal.dev/shoal/internal/control/tagcheck"
 )
 
-// safePart is [part] for a stack with the behavior of 0.5.
-func safePart(name string, version int, options ...specOption) shoalapi.SubmittedService {
-	behavior := []specOption{
-		labeled(cluster.LabelCorrections, cluster.Corrections), labeled(cluster.LabelBehavior, cluster.BehaviorVersion),
-	}
-	return part(name, version, append(behavior, options...)...)
-}
-
 func labeled(key, value string) specOption {
 	return func(s *swarm.ServiceSpec) { s.Labels[key] = value }
 }
@@ -88,8 +80,8 @@ func (r stackRig) wantFailure(history, words string) cluster.Outcome {
 
 func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 	withStallingTasks(t, "a task fails after a migration", func(r stackRig) {
-		r.submit(safePart("web", 1), safePart("worker", 1))
-		r.submit(safePart("web", 2, migrating, stalling), safePart("worker", 2), safePart("added", 2))
+		r.submit(part("web", 1), part("worker", 1))
+		r.submit(part("web", 2, migrating, stalling), part("worker", 2), part("added", 2))
 		r.end("s_web.pre-start.1", 0)
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 
@@ -98,21 +90,21 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 			r.Errorf("got %+v, want that s_web has migrated", o)
 		}
 
-		r.submit(safePart("web", 3, migrating), safePart("worker", 1))
+		r.submit(part("web", 3, migrating), part("worker", 1))
 		r.end("s_web.pre-start.1", 1)
 		if findings := r.wantHistory("1=live 2=failed 3=failed").Services[0].Findings; len(findings) > 0 {
 			r.Errorf("got the findings %+v, want none of revision 2", findings)
 		}
 	})
 	withStallingTasks(t, "the next revision does not show the earlier cause", func(r stackRig) {
-		r.submit(safePart("db", 1), safePart("web", 1))
-		r.submit(safePart("db", 1), safePart("web", 2, stalling))
+		r.submit(part("db", 1), part("web", 1))
+		r.submit(part("db", 1), part("web", 2, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 		if findings := r.wantHistory("1=live 2=failed").Services[1].Findings; len(findings) != 1 {
 			r.Errorf("got the findings %+v, want that of the failed task", findings)
 		}
 
-		r.submit(safePart("db", 3, stalling), safePart("web", 3, dependingOn("db")))
+		r.submit(part("db", 3, stalling), part("web", 3, dependingOn("db")))
 		if findings := r.wantHistory("1=superseded 2=failed 3=rolling").Services[1].Findings; len(findings) > 0 {
 			r.Errorf("got the findings %+v, want none of revision 2", findings)
 		}
@@ -121,18 +113,18 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 		startingFirst := func(s *swarm.ServiceSpec) {
 			s.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 		}
-		r.submit(safePart("web", 1, startingFirst))
-		r.submit(safePart("web", 2, startingFirst, stalling))
+		r.submit(part("web", 1, startingFirst))
+		r.submit(part("web", 2, startingFirst, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 
-		r.submit(safePart("web", 1, startingFirst, labeled("owner", "ann")))
+		r.submit(part("web", 1, startingFirst, labeled("owner", "ann")))
 		if findings := r.wantHistory("1=superseded 2=failed 3=live").Services[0].Findings; len(findings) > 0 {
 			r.Errorf("got the findings %+v, want none of revision 2", findings)
 		}
 	})
 	withStallingTasks(t, "a migration fails", func(r stackRig) {
-		r.submit(safePart("db", 1), safePart("web", 1))
-		r.submit(safePart("db", 2), safePart("web", 2, migrating, dependingOn("db")))
+		r.submit(part("db", 1), part("web", 1))
+		r.submit(part("db", 2), part("web", 2, migrating, dependingOn("db")))
 		r.end("s_web.pre-start.1", 1)
 
 		r.want("s_db.1=1 s_web.1=1")
@@ -141,8 +133,8 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 		}
 	})
 	withStallingTasks(t, "the verdict comes with the failed migration", func(r stackRig) {
-		r.submit(safePart("web", 1))
-		r.submit(safePart("web", 2, migrating))
+		r.submit(part("web", 1))
+		r.submit(part("web", 2, migrating))
 		r.exit("s_web.pre-start.1", 1)
 		r.lead()
 		r.wantHistory("1=superseded 2=rolling") // the planners have yet to end the hold
@@ -154,24 +146,24 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 	})
 	withStallingTasks(t, "the old migration service does not run again", func(r stackRig) {
 		for version, code := range []int{0, 1} {
-			r.submit(safePart("migrate", version, runningOnce),
-				safePart("web", version, dependingOn("migrate:"+cluster.ServiceCompleted)))
+			r.submit(part("migrate", version, runningOnce),
+				part("web", version, dependingOn("migrate:"+cluster.ServiceCompleted)))
 			r.end("s_migrate", code)
 		}
 		r.want("s_web.1=0")
 		r.wantFailure("1=live 2=failed", "s_migrate")
 	})
 	withStallingTasks(t, "a new service lacks its program", func(r stackRig) {
-		r.submit(safePart("web", 1))
-		r.submit(safePart("web", 2), safePart("added", 2, stalling))
+		r.submit(part("web", 1))
+		r.submit(part("web", 2), part("added", 2, stalling))
 		r.failTask("s_added", swarm.TaskStateStarting, cluster.FindingNoProgram)
 
 		r.want("s_web.1=1")
 		r.wantFailure("1=live 2=failed", "s_added: the cause")
 	})
 	withStallingTasks(t, "no node takes the task", func(r stackRig) {
-		r.submit(safePart("web", 1))
-		r.submit(safePart("web", 2, func(s *swarm.ServiceSpec) {
+		r.submit(part("web", 1))
+		r.submit(part("web", 2, func(s *swarm.ServiceSpec) {
 			s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.labels.typo==1"}}
 		}))
 		r.wantHistory("1=superseded 2=rolling")
@@ -180,19 +172,12 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 		r.want("s_web.1=1")
 		r.wantFailure("1=live 2=failed", "constraint")
 	})
-	withStallingTasks(t, "an older client has deployed", func(r stackRig) {
-		r.submit(safePart("web", 1))
-		r.submit(part("web", 2, stalling, labeled(cluster.LabelCorrections, cluster.Corrections)))
-		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
-		r.want("s_web.1=1")
-	})
 }
 
 func TestFailedRevisionStays(t *testing.T) {
 	for name, revisions := range map[string][]shoalapi.SubmittedService{
-		"an explicit pause": {safePart("web", 1), safePart("web", 2, stalling, onFailure(swarm.UpdateFailureActionPause))},
-		"an older stack":    {part("web", 1), part("web", 2, stalling)},
-		"a first revision":  {safePart("web", 2, stalling)},
+		"an explicit pause": {part("web", 1), part("web", 2, stalling, onFailure(swarm.UpdateFailureActionPause))},
+		"a first revision":  {part("web", 2, stalling)},
 	} {
 		withStallingTasks(t, name, func(r stackRig) {
 			for _, web := range revisions {
@@ -205,14 +190,24 @@ func TestFailedRevisionStays(t *testing.T) {
 				r.Errorf("got %+v and the image %s, want v:2 to stay", o, image)
 			}
 
-			r.submit(safePart("web", 3))
+			r.submit(part("web", 3))
 			r.want("s_web.1=3")
 		})
 	}
 
+	withStallingTasks(t, "the mode swarm", func(r stackRig) {
+		r.submit(part("web", 1, readAsSwarm))
+		r.submit(part("web", 2, stalling, readAsSwarm))
+		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
+
+		o := r.wantFailure("1=superseded 2=failed", "update paused")
+		if image := cluster.ImageOf(&r.service("s_web").Spec); o.WentBack || image != "v:2" {
+			r.Errorf("got %+v and the image %s, want v:2 to stay", o, image)
+		}
+	})
 	withStallingTasks(t, "a new image that may be migrating", func(r stackRig) {
-		r.submit(safePart("web", 1))
-		r.submit(safePart("web", 2, stalling))
+		r.submit(part("web", 1))
+		r.submit(part("web", 2, stalling))
 		r.leadPastReadyTimeout()
 		r.reportAs("s_web", swarm.TaskStateStarting, func(t *cluster.Task) {
 			t.Finding = &cluster.Finding{Kind: cluster.FindingNotListening, Message: "the cause", IsOverdue: true}
@@ -240,8 +235,8 @@ func TestServiceWithDataGoesBackOnlyIfThatIsSafe(t *testing.T) {
 		for _, action := range []swarm.FailureAction{"", swarm.UpdateFailureActionRollback} {
 			withStallingTasks(t, name+"/failure_action="+string(action), func(r stackRig) {
 				overlap := labeled(cluster.LabelOverlap, c.overlap)
-				r.submit(safePart("db", 1, mounting("data"), overlap, onFailure(action)))
-				r.submit(safePart("db", c.version, mounting("data"), overlap, onFailure(action), stalling))
+				r.submit(part("db", 1, mounting("data"), overlap, onFailure(action)))
+				r.submit(part("db", c.version, mounting("data"), overlap, onFailure(action), stalling))
 				r.failTask("s_db", swarm.TaskStateStarting, c.failure)
 
 				if !c.stays {
@@ -262,8 +257,8 @@ func TestServiceWithDataGoesBackOnlyIfThatIsSafe(t *testing.T) {
 // The rollout has ended at the timeout, so only the service's own failure action is left to see the crash.
 func TestFailureActionKeepsANewProgramAfterItsRolloutHasEnded(t *testing.T) {
 	withStallingTasks(t, "a crash after the timeout", func(r stackRig) {
-		r.submit(safePart("db", 1, mounting("data"), goingBack))
-		r.submit(safePart("db", 2, mounting("data"), goingBack, stalling))
+		r.submit(part("db", 1, mounting("data"), goingBack))
+		r.submit(part("db", 2, mounting("data"), goingBack, stalling))
 		r.leadPastReadyTimeout()
 		r.reportAs("s_db", swarm.TaskStateStarting, func(t *cluster.Task) {
 			t.Finding = &cluster.Finding{Kind: cluster.FindingNotListening, Message: "the cause", IsOverdue: true}
@@ -278,8 +273,8 @@ func TestFailureActionKeepsANewProgramAfterItsRolloutHasEnded(t *testing.T) {
 
 func TestTheRetryOfAnUnreadyRevisionEnds(t *testing.T) {
 	withStallingTasks(t, "its task is never ready", func(r stackRig) {
-		r.submit(safePart("db", 1, mounting("data")))
-		r.submit(safePart("db", 2, mounting("data"), stalling))
+		r.submit(part("db", 1, mounting("data")))
+		r.submit(part("db", 2, mounting("data"), stalling))
 		r.leadPastReadyTimeout()
 		r.reportAs("s_db", swarm.TaskStateStarting, func(t *cluster.Task) {
 			t.Finding = &cluster.Finding{Kind: cluster.FindingHealthCheck, Message: "the cause", IsOverdue: true}
@@ -288,14 +283,14 @@ func TestTheRetryOfAnUnreadyRevisionEnds(t *testing.T) {
 		})
 		r.wantFailure("1=superseded 2=failed", "the cause")
 
-		r.submit(safePart("db", 2, mounting("data"), stalling))
+		r.submit(part("db", 2, mounting("data"), stalling))
 		r.leadPastReadyTimeout()
 		if o := r.wantFailure("1=superseded 2=failed", "s_db"); !slices.Equal(o.Stayed, []string{"s_db"}) {
 			r.Errorf("got %+v, want that s_db has stayed", o)
 		}
 
 		// Another revision has the same task.
-		r.submit(safePart("db", 2, mounting("data"), stalling, labeled("a", "b")))
+		r.submit(part("db", 2, mounting("data"), stalling, labeled("a", "b")))
 		r.leadPastReadyTimeout()
 		r.wantFailure("1=superseded 2=failed 3=failed", "s_db")
 	})
@@ -305,7 +300,7 @@ func TestFailedImageUpdateKeepsItsProgramOnItsData(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		digest := "sha256:" + strings.Repeat("2", 64)
 		r.Stalls = func(t *cluster.Task) bool { return strings.HasSuffix(t.Spec.ContainerSpec.Image, digest) }
-		r.submit(safePart("db", 1, mounting("data"), labeled(cluster.LabelImageCheck, "1h")))
+		r.submit(part("db", 1, mounting("data"), labeled(cluster.LabelImageCheck, "1h")))
 
 		found := []tagcheck.Finding{{Service: r.service("s_db"), Digest: digest}}
 		if err := r.stacks.FollowTags(r.Context(), found); err != nil {
@@ -324,8 +319,8 @@ func TestFailedImageUpdateKeepsItsProgramOnItsData(t *testing.T) {
 func TestRollbackKeepsANewAllowlist(t *testing.T) {
 	for name, action := range map[string]swarm.FailureAction{"by default": "", "explicit": "rollback"} {
 		withStallingTasks(t, name, func(r stackRig) {
-			r.submit(safePart("web", 1, serving(80)))
-			r.submit(safePart("web", 2, serving(80), stalling, onFailure(action), labeled(cluster.LabelPublishFrom, "none")))
+			r.submit(part("web", 1, serving(80)))
+			r.submit(part("web", 2, serving(80), stalling, onFailure(action), labeled(cluster.LabelPublishFrom, "none")))
 			r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 
 			r.want("s_web.1=1")
@@ -349,12 +344,12 @@ func TestChangedPortIsComparedWithSockets(t *testing.T) {
 		"is not checked":     {80, 81, "false", 81},
 	} {
 		withStallingTasks(t, name, func(r stackRig) {
-			r.submit(safePart("web", 1, serving(c.before)))
+			r.submit(part("web", 1, serving(c.before)))
 			r.reportAs("s_web", swarm.TaskStateRunning, func(t *cluster.Task) {
 				t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80")}}
 			})
 
-			r.submit(safePart("web", 1, serving(c.after), labeled(cluster.LabelReadyPort, c.check)))
+			r.submit(part("web", 1, serving(c.after), labeled(cluster.LabelReadyPort, c.check)))
 			r.wantTarget("s_web", c.want)
 			if c.want != c.after {
 				r.wantFailure("1=live 2=failed", "listens on 80")
@@ -365,8 +360,8 @@ func TestChangedPortIsComparedWithSockets(t *testing.T) {
 
 func TestUnchangedServiceIsCheckedAgain(t *testing.T) {
 	changeDatabase := func(r stackRig) {
-		r.submit(safePart("db", 1), safePart("web", 1))
-		r.submit(safePart("db", 2), safePart("web", 1))
+		r.submit(part("db", 1), part("web", 1))
+		r.submit(part("db", 2), part("web", 1))
 		r.wantHistory("1=superseded 2=rolling")
 	}
 
@@ -375,7 +370,7 @@ func TestUnchangedServiceIsCheckedAgain(t *testing.T) {
 		r.reportAs("s_web", swarm.TaskStateRunning, func(t *cluster.Task) { t.Rechecked = t.Recheck })
 		r.wantHistory("1=superseded 2=live")
 
-		r.submit(safePart("db", 3), safePart("web", 1))
+		r.submit(part("db", 3), part("web", 1))
 		r.wantHistory("1=superseded 2=superseded 3=rolling") // the earlier answer does not count
 	})
 	withStallingTasks(t, "turns unhealthy", func(r stackRig) {

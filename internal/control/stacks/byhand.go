@@ -38,7 +38,7 @@ type handMerge struct {
 // hand. It comes before the lookups, which are about the image. The mode swarm keeps that image, as Docker does.
 func (s *submission) undoImagesByHand(snap *store.Snapshot) {
 	takesLiveImage := func(service shoalapi.SubmittedService) bool {
-		return service.HasLiveImage && cluster.BehaviorOf(service.Spec.Labels).UndoesImagesByHand
+		return service.HasLiveImage && cluster.IsComposeMode(service.Spec.Labels)
 	}
 	if s.cause != transition.Deploy || !slices.ContainsFunc(s.Services, takesLiveImage) {
 		return

@@ -92,7 +92,7 @@ func (r stackRig) wantEnv(service, want string) {
 // shop returns three services, of which only web has a variable.
 func shop(version int, variable string) []shoalapi.SubmittedService {
 	return []shoalapi.SubmittedService{
-		safePart("api", version), safePart("mailer", version), safePart("web", version, withVariable(variable)),
+		part("api", version), part("mailer", version), part("web", version, withVariable(variable)),
 	}
 }
 
@@ -134,8 +134,8 @@ func TestVariableChangeKeepsChangesByHand(t *testing.T) {
 
 func TestVariableWinsInItsOwnFieldButStartsNothing(t *testing.T) {
 	duringIncident(t, func(r stackRig) {
-		web := safePart("web", 2, withVariable("V=1"), adding("DEBUG=2"), withReplicas(3))
-		out := r.changeVariable(safePart("api", 3), safePart("mailer", 2, withReplicas(4)), web)
+		web := part("web", 2, withVariable("V=1"), adding("DEBUG=2"), withReplicas(3))
+		out := r.changeVariable(part("api", 3), part("mailer", 2, withReplicas(4)), web)
 		r.wantChanges(out.ChangesByHand, "api:image +mailer:stopped web:replicas web:environmentDEBUG")
 		r.want("s_api.1=3 s_web.1=2 s_web.2=2 s_web.3=2")
 		r.wantPending("mailer:stopped")
@@ -144,9 +144,9 @@ func TestVariableWinsInItsOwnFieldButStartsNothing(t *testing.T) {
 
 func TestAutomaticRollbackReturnsToTheHotfix(t *testing.T) {
 	withStallingTasks(t, "", func(r stackRig) {
-		r.submit(safePart("web", 1))
+		r.submit(part("web", 1))
 		r.editByHand("s_web", withImage("v:fix"))
-		r.changeVariable(safePart("web", 1, stalling))
+		r.changeVariable(part("web", 1, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
 		r.want("s_web.1=fix")
 		r.wantPending("web:image")
@@ -199,13 +199,13 @@ func TestVariableCannotWidenARestrictionUnlessAllowed(t *testing.T) {
 			}
 		}
 
-		r.submit(safePart("web", 1, serving(80), from("10.0.0.0/8")))
+		r.submit(part("web", 1, serving(80), from("10.0.0.0/8")))
 		r.editByHand("s_web", from("10.1.0.0/16"))
-		out := r.changeVariable(safePart("web", 1, serving(80), from("192.0.2.0/24")))
+		out := r.changeVariable(part("web", 1, serving(80), from("192.0.2.0/24")))
 		r.wantMention(out.Warnings, "--allow restrictions")
 		wantList("10.1.0.0/16")
 
-		allowed := r.rereading(safePart("web", 1, serving(80), from("198.51.100.0/24")))
+		allowed := r.rereading(part("web", 1, serving(80), from("198.51.100.0/24")))
 		allowed.Allow = []string{shoalapi.AllowRestrictions}
 		r.submitAll(allowed)
 		wantList("198.51.100.0/24")
@@ -214,10 +214,10 @@ func TestVariableCannotWidenARestrictionUnlessAllowed(t *testing.T) {
 
 func TestCredentialsDoNotGoToTheRegistryOfAHotfix(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.submit(safePart("web", 1))
+		r.submit(part("web", 1))
 		r.editByHand("s_web", withImage("other.test/v:fix"))
 
-		web := safePart("web", 1, withVariable("V=2"))
+		web := part("web", 1, withVariable("V=2"))
 		web.Login = "eyJ1c2VybmFtZSI6ImFubiIsInBhc3N3b3JkIjoicHcifQ==" // ann:pw
 		r.changeVariable(web)
 		if login, _ := r.Store.Snapshot().EncodedLogins(r.service("s_web").ID, "other.test/v:fix"); login != "" {
@@ -245,8 +245,8 @@ func TestVariableChangeAfterARollbackRunsNoOldMigration(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		release := func(version int, variable string) []shoalapi.SubmittedService {
 			waiting := dependingOn("migrate:service_completed_successfully")
-			web := safePart("web", version, withVariable(variable), waiting)
-			return []shoalapi.SubmittedService{safePart("migrate", version, runningOnce, withVariable(variable)), web}
+			web := part("web", version, withVariable(variable), waiting)
+			return []shoalapi.SubmittedService{part("migrate", version, runningOnce, withVariable(variable)), web}
 		}
 		for version := 1; version <= 2; version++ {
 			r.submit(release(version, "V=1")...)
@@ -263,8 +263,8 @@ func TestVariableChangeAfterARollbackRunsNoOldMigration(t *testing.T) {
 
 func TestRollbackTakesAnotherCountAndWidensIfAllowed(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.submit(safePart("web", 1, serving(80)))
-		r.submit(safePart("web", 2, serving(80), withReplicas(2)))
+		r.submit(part("web", 1, serving(80)))
+		r.submit(part("web", 2, serving(80), withReplicas(2)))
 		r.editByHand("s_web", withReplicas(3), labeled(cluster.LabelPublishFrom, "none"))
 
 		request := shoalapi.Rollback{Allow: []string{shoalapi.AllowRestrictions}}
@@ -313,7 +313,7 @@ func TestRollbackWithDataAndChangesByHand(t *testing.T) {
 func TestHotfixOutlastsAnImageUpdateAsAChangeByHand(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		follows := labeled(cluster.LabelImageCheck, "1h")
-		r.submit(safePart("api", 1), safePart("web", 1, follows))
+		r.submit(part("api", 1), part("web", 1, follows))
 		r.editByHand("s_api", withImage("v:fix"))
 		r.editByHand("s_web", adding("DEBUG=1"))
 
@@ -324,8 +324,8 @@ func TestHotfixOutlastsAnImageUpdateAsAChangeByHand(t *testing.T) {
 		r.pass()
 		r.wantPending("api:image web:environmentDEBUG")
 
-		updated := safePart("web", 1, follows, withImage("v:1@"+found.Digest))
-		r.changeVariable(safePart("api", 1, withVariable("V=2")), updated)
+		updated := part("web", 1, follows, withImage("v:1@"+found.Digest))
+		r.changeVariable(part("api", 1, withVariable("V=2")), updated)
 		r.want("s_api.1=fix s_web.1=1@" + found.Digest)
 		r.wantEnv("s_web", "DEBUG=1")
 	})
@@ -334,7 +334,7 @@ func TestHotfixOutlastsAnImageUpdateAsAChangeByHand(t *testing.T) {
 func TestHotfixedServiceRejoinsTheImageOfItsTag(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		follows := labeled(cluster.LabelImageCheck, "1h")
-		r.submit(safePart("web", 1, follows), safePart("worker", 1, follows))
+		r.submit(part("web", 1, follows), part("worker", 1, follows))
 		r.editByHand("s_worker", withImage("v:fix"))
 
 		found := tagcheck.Finding{Service: r.service("s_web"), Digest: "sha256:" + strings.Repeat("2", 64)}
@@ -346,8 +346,8 @@ func TestHotfixedServiceRejoinsTheImageOfItsTag(t *testing.T) {
 		r.wantHistory("1=superseded 2=live")
 
 		// The file's tag is unchanged, so the client passes on the images that the services have.
-		web := safePart("web", 1, follows, withImage("v:1@"+found.Digest))
-		worker := safePart("worker", 1, follows, withImage("v:fix"))
+		web := part("web", 1, follows, withImage("v:1@"+found.Digest))
+		worker := part("worker", 1, follows, withImage("v:fix"))
 		web.HasLiveImage, worker.HasLiveImage = true, true
 		r.submit(web, worker)
 		r.want("s_web.1=1@" + found.Digest + " s_worker.1=1@" + found.Digest)
@@ -365,19 +365,19 @@ func TestDeployOfOneServiceNamesAndKeepsTheOthersChanges(t *testing.T) {
 func TestLeftoversOfAFailedRevisionAreNoChangesByHand(t *testing.T) {
 	withStallingTasks(t, "paused", func(r stackRig) {
 		pauses := onFailure(swarm.UpdateFailureActionPause)
-		r.submit(safePart("web", 1, pauses))
-		r.changeVariable(safePart("web", 1, pauses, stalling))
+		r.submit(part("web", 1, pauses))
+		r.changeVariable(part("web", 1, pauses, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
 		r.wantEnv("s_web", "STALL=1")
 		r.wantPending("")
 
-		r.changeVariable(safePart("web", 1, pauses)) // the user takes the value back
+		r.changeVariable(part("web", 1, pauses)) // the user takes the value back
 		r.wantEnv("s_web", "")
 	})
 
 	withStallingTasks(t, "new program on its data", func(r stackRig) {
-		r.submit(safePart("db", 1, mounting("s_data")), safePart("web", 1))
-		r.submit(safePart("db", 2, mounting("s_data")), safePart("web", 2, stalling))
+		r.submit(part("db", 1, mounting("s_data")), part("web", 1))
+		r.submit(part("db", 2, mounting("s_data")), part("web", 2, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
 		r.passWithoutScans()
 		r.want("s_db.1=2 s_web.1=1")
@@ -386,7 +386,7 @@ func TestLeftoversOfAFailedRevisionAreNoChangesByHand(t *testing.T) {
 		r.editByHand("s_web", withImage("v:2")) // a person may choose what was rolled back
 		r.wantPending("web:image")
 
-		out := r.changeVariable(safePart("db", 1, mounting("s_data")), safePart("web", 1, labeled("v", "2")))
+		out := r.changeVariable(part("db", 1, mounting("s_data")), part("web", 1, labeled("v", "2")))
 		r.wantMention(out.Warnings, "s_db keeps the code of a failed revision")
 		r.want("s_db.1=2 s_web.1=2")
 	})
@@ -395,12 +395,12 @@ func TestLeftoversOfAFailedRevisionAreNoChangesByHand(t *testing.T) {
 func TestDeployOfTheOldImageWarnsOfUpgradedData(t *testing.T) {
 	for name, version := range map[string]int{"reverted": 1, "unchanged": 2, "fixed": 3} {
 		withStallingTasks(t, name, func(r stackRig) {
-			r.submit(safePart("db", 1, mounting("s_data")), safePart("web", 1))
-			r.submit(safePart("db", 2, mounting("s_data")), safePart("web", 2, stalling))
+			r.submit(part("db", 1, mounting("s_data")), part("web", 1))
+			r.submit(part("db", 2, mounting("s_data")), part("web", 2, stalling))
 			r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
 			r.passWithoutScans()
 
-			out := r.submit(safePart("db", version, mounting("s_data")), safePart("web", 1))
+			out := r.submit(part("db", version, mounting("s_data")), part("web", 1))
 			hasWarned := strings.Contains(strings.Join(out.Warnings, "\n"), "s_db returns to its earlier code")
 			if hasWarned != (name == "reverted") {
 				r.Errorf("got the warnings %q, want one about the data only for the earlier image", out.Warnings)
@@ -412,9 +412,9 @@ func TestDeployOfTheOldImageWarnsOfUpgradedData(t *testing.T) {
 // If the retry forgot that the database has stayed, its image would pass for a hotfix, which the next deploy undoes.
 func TestRetryOfAFailedRevisionRemembersWhatHasStayed(t *testing.T) {
 	withStallingTasks(t, "the retry fails too", func(r stackRig) {
-		r.submit(safePart("db", 1, mounting("s_data")), safePart("web", 1))
+		r.submit(part("db", 1, mounting("s_data")), part("web", 1))
 		for range 2 {
-			r.submit(safePart("db", 2, mounting("s_data")), safePart("web", 2, stalling))
+			r.submit(part("db", 2, mounting("s_data")), part("web", 2, stalling))
 			r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingNoProgram)
 			r.passWithoutScans()
 		}
@@ -429,7 +429,7 @@ func TestRetryOfAFailedRevisionRemembersWhatHasStayed(t *testing.T) {
 
 func TestRotationAndRestartAreNoChangesByHand(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		s := stackOf(safePart("web", 1, readingKey))
+		s := stackOf(part("web", 1, readingKey))
 		s.Secrets = keyOfStack("old")
 		r.submitAll(s)
 
@@ -440,7 +440,7 @@ func TestRotationAndRestartAreNoChangesByHand(t *testing.T) {
 		r.editByHand("s_web", func(s *swarm.ServiceSpec) { s.TaskTemplate.ForceUpdate++ })
 		r.wantPending("")
 
-		r.changeVariable(safePart("web", 1, readingKey, withVariable("V=2")))
+		r.changeVariable(part("web", 1, readingKey, withVariable("V=2")))
 		if got := r.service("s_web").Spec.TaskTemplate.ContainerSpec.Secrets[0].SecretID; got != rotated.ID {
 			r.Errorf("got the version %s of the secret, want the rotated %s", got, rotated.ID)
 		}
@@ -481,7 +481,7 @@ func TestChangeByHandNamesItsAuthorAndHidesNamesFromViewers(t *testing.T) {
 func TestDeployOfTheRestoredSecretKeepsTheTasks(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		deploy := func(value string) {
-			s := stackOf(safePart("web", 1, readingKey))
+			s := stackOf(part("web", 1, readingKey))
 			s.Secrets = keyOfStack(value)
 			r.submitAll(s)
 		}
@@ -515,14 +515,14 @@ func TestVariableChangeRemovesWhatAFailedRevisionHasAdded(t *testing.T) {
 // No rollback has looked at the database, because web has paused the revision.
 func TestVariableChangeKeepsTheUpgradeOfAPausedRevision(t *testing.T) {
 	withStallingTasks(t, "web fails", func(r stackRig) {
-		db := func(version int) shoalapi.SubmittedService { return safePart("db", version, mounting("data")) }
+		db := func(version int) shoalapi.SubmittedService { return part("db", version, mounting("data")) }
 		pausing := onFailure(swarm.UpdateFailureActionPause)
-		r.submit(db(1), safePart("web", 1, pausing))
-		r.submit(db(2), safePart("web", 2, pausing, stalling))
+		r.submit(db(1), part("web", 1, pausing))
+		r.submit(db(2), part("web", 2, pausing, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 
 		r.Stalls = nil
-		r.changeVariable(db(1), safePart("web", 1, pausing, withVariable("A=1")))
+		r.changeVariable(db(1), part("web", 1, pausing, withVariable("A=1")))
 		r.want("s_db.1=2 s_web.1=1")
 	})
 }

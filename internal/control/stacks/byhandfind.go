@@ -174,7 +174,7 @@ func (h *handChanges) describeService(
 // hasUpgradedData reports whether a service has the code of a revision that is not live, such as a paused one, and may
 // have left files that the deployed program cannot read.
 func hasUpgradedData(snap *store.Snapshot, s *cluster.Service, later, deployed *swarm.ServiceSpec) bool {
-	return cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData &&
+	return cluster.IsComposeMode(s.Spec.Labels) &&
 		cluster.CodeOf(later) == cluster.CodeOf(&s.Spec) && mayNotReadData(snap, s, deployed)
 }
 

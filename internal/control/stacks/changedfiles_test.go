@@ -19,7 +19,7 @@ func withConfig(target, content string, options ...specOption) shoalapi.Submissi
 		s.TaskTemplate.ContainerSpec.Configs = []*swarm.ConfigReference{{ConfigName: "s_file", File: file}}
 	}
 
-	s := stackOf(safePart("web", 1, append(options, reading, writingTo("s_data", "24h"))...))
+	s := stackOf(part("web", 1, append(options, reading, writingTo("s_data", "24h"))...))
 	name := swarm.Annotations{Name: "s_file", Labels: inStack("s")}
 	s.Configs = []swarm.ConfigSpec{{Annotations: name, Data: []byte(content)}}
 	return s

@@ -32,7 +32,6 @@ const (
 	whyTurnedOff   = "checkpoints are turned off"
 	whyNoLabel     = "this stack takes checkpoints only with the label " + cluster.LabelCheckpoint
 	whyRemoved     = "after a stack's removal, a deploy takes one only with the label " + cluster.LabelCheckpoint
-	whyOldNode     = "that needs a newer version of Shoal in the swarm"
 	whyLost        = "its node is down, or has lost the volume"
 	whyRollback    = "a rollback takes none, even with the label " + cluster.LabelCheckpoint
 )
@@ -114,7 +113,7 @@ func (s *submission) planCheckpoint(
 	specs rollout.Specs,
 ) *cluster.CheckpointStage {
 	change := compareRollout(snap, r)
-	if change == cluster.SameProgram || snap.Preview(s.stack) != nil || !snap.ManagersSupport(cluster.Level6) {
+	if change == cluster.SameProgram || snap.Preview(s.stack) != nil {
 		return nil
 	}
 	if s.cause.GoesBack() {
@@ -131,7 +130,7 @@ func (s *submission) planCheckpoint(
 	p := &checkpointPlan{
 		snap:          snap,
 		change:        change,
-		takesDefaults: newestBehavior(specs).TakesCheckpoints,
+		takesDefaults: hasComposeMode(specs),
 		wasRemoved:    !hasServices && !hasRevisions,
 		skipped:       map[string][]string{},
 	}
@@ -189,8 +188,7 @@ func (s *submission) planCheckpoint(
 func (p *checkpointPlan) choose(w *writtenVolume, v *cluster.Volume) (isDefault bool, whyNone string) {
 	isLabelled := w.checkpointSettings(v).Checkpoint > 0
 	whyNever := w.findWhyNever(v, p.takesDefaults)
-	home, isMember := p.snap.Node(v.Home)
-	hasLevel := p.snap.HasLevel(cluster.Level7) || p.snap.MayTakeLevel(cluster.Level7)
+	_, isMember := p.snap.Node(v.Home)
 
 	switch report := v.HomeReport(); {
 	case p.wasRemoved && homes.IsLost(p.snap, v): // removing and deploying again recovers from that loss
@@ -205,8 +203,6 @@ func (p *checkpointPlan) choose(w *writtenVolume, v *cluster.Volume) (isDefault 
 		return false, whyLost
 	case report.Epoch == 0:
 		return false, "its node has not reported the volume yet"
-	case !hasLevel, home.FeatureLevel() < cluster.Level7:
-		return false, whyOldNode
 	}
 	return true, ""
 }

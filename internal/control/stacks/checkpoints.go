@@ -20,17 +20,14 @@ const (
 )
 
 // markFailedDeploy marks the checkpoint of a rollout that another replaces, if it has started new code and its revision
-// has not been live. o is that revision's outcome. It reports whether there is such a checkpoint.
-func (d draft) markFailedDeploy(r *cluster.Rollout, o cluster.Outcome) bool {
+// has not been live. o is that revision's outcome.
+func (d draft) markFailedDeploy(r *cluster.Rollout, o cluster.Outcome) {
 	hasBegun := func(c *cluster.ServiceChange) bool { return c.Progress != cluster.ChangeWaits }
 	if r == nil || r.Checkpoint == nil || o.WasLive || !slices.ContainsFunc(r.Changes, hasBegun) {
-		return false
+		return
 	}
 
-	if d.snapshot().ManagersSupport(cluster.Level7) {
-		d.editCheckpoints(r.Checkpoint.ID, r.Checkpoint.Volumes, func(c *cluster.Checkpoint) { c.PrecedesFailure = true })
-	}
-	return true
+	d.editCheckpoints(r.Checkpoint.ID, r.Checkpoint.Volumes, func(c *cluster.Checkpoint) { c.PrecedesFailure = true })
 }
 
 // editCheckpoints applies edit to the checkpoint with an ID in the records of the volumes.
@@ -46,9 +43,7 @@ func (d draft) editCheckpoints(id string, volumes []string, edit func(*cluster.C
 
 // noteNoCheckpoint records why the latest revision goes on without a checkpoint, or with "" that it has one.
 func (d draft) noteNoCheckpoint(stack *cluster.Stack, why string) {
-	if d.snapshot().ManagersSupport(cluster.Level7) {
-		stack.Latest().NoCheckpoint = shorten(why)
-	}
+	stack.Latest().NoCheckpoint = shorten(why)
 }
 
 // advanceCheckpoint does the next thing in a rollout's checkpoint stage, and reports whether there may be more.
@@ -118,7 +113,7 @@ func (d draft) askForCheckpoint(stack *cluster.Stack) {
 				Keep:         cmp.Or(settings.Checkpoint, cluster.DefaultCheckpointKeep),
 				Freeze:       choosePause(settings, change),
 			}
-			c.IsForSettings = change == cluster.NewSettings && snap.ManagersSupport(cluster.Level8)
+			c.IsForSettings = change == cluster.NewSettings
 			d.editVolume(v.ID, func(v *cluster.Volume) { v.Checkpoints = append(v.Checkpoints, c) })
 		}
 	}
@@ -145,11 +140,9 @@ func judgeCheckpoint(
 		})
 
 		problem := report.Err
-		switch home, _ := snap.Node(v.Home); {
+		switch {
 		case homes.IsLost(snap, v):
 			problem = "the node is down, or has lost the volume"
-		case home.FeatureLevel() < cluster.Level6:
-			problem = "the node needs a newer version of Shoal"
 		case !isAsked:
 			problem = "the volume has moved meanwhile"
 		case report.ID == "" && stage.AskedAt.Before(expiry):

@@ -38,8 +38,8 @@ func writingTo(name, keep string) specOption {
 
 // cafe returns a database with checkpoints, and a version of a site that migrates it.
 func cafe(version int, dbOptions ...specOption) shoalapi.Submission {
-	db := safePart("db", 1, append(dbOptions, writingTo("s_data", "24h"))...)
-	return stackOf(db, safePart("web", version, migrating, dependingOn("db")))
+	db := part("db", 1, append(dbOptions, writingTo("s_data", "24h"))...)
+	return stackOf(db, part("web", version, migrating, dependingOn("db")))
 }
 
 func (r stackRig) volumeNamed(name string) *cluster.Volume {
@@ -119,8 +119,8 @@ func TestWhichDeploysTakeACheckpoint(t *testing.T) {
 		"a variable":           {"1h", "1h", part("web", 1, withVariable("A=1")), "[s_data] []"},
 		"more replicas":        {"1h", "1h", part("web", 1, withReplicas(2)), "[] []"},
 		"the label is new":     {"", "1h", part("web", 2), "[s_data] []"},
-		"the label is removed": {"1h", "", part("web", 2), "[] []"},
-		"no label":             {"", "", part("web", 1, migrating), "[] [s_data]"},
+		"the label is removed": {"1h", "", part("web", 2), "[s_data] []"},
+		"no label":             {"", "", part("web", 1, migrating), "[s_data] []"},
 		"turned off":           {"0", "0", part("web", 1, migrating), "[] []"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -154,8 +154,8 @@ func TestChangedProjectFilesTakeACheckpoint(t *testing.T) {
 		newPart     func(string, int, ...specOption) shoalapi.SubmittedService
 		files, want string
 	}{
-		"changed files":  {safePart, "files:2", "[s_data]"},
-		"the same files": {safePart, "files:1", "[]"},
+		"changed files":  {part, "files:2", "[s_data]"},
+		"the same files": {part, "files:1", "[]"},
 		"an older stack": {part, "files:2", "[s_data]"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,11 +177,11 @@ func TestChangedProjectFilesTakeACheckpoint(t *testing.T) {
 
 func TestChangedVariableTakesACheckpointButNeverRequiresIt(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		db := safePart("db", 1, writingTo("s_data", "1h"))
-		r.submit(db, safePart("web", 1))
+		db := part("db", 1, writingTo("s_data", "1h"))
+		r.submit(db, part("web", 1))
 		r.answerForAll()
 
-		out := r.submit(db, safePart("web", 1, withVariable("A=1")))
+		out := r.submit(db, part("web", 1, withVariable("A=1")))
 		r.wantMention(out.PlanNotes, "Takes a checkpoint of s_data if that is cheap, with a pause of up to 2s.")
 		if got := r.volumeNamed("s_data").Checkpoints; len(got) != 1 || !got[0].IsForSettings || !got[0].IsDefault {
 			r.Fatalf("got the checkpoints %+v, want a default one for settings", got)
@@ -215,9 +215,9 @@ func TestPlanSaysWhichDataGetsACheckpoint(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				r.submit(safePart("db", 1, test.data))
+				r.submit(part("db", 1, test.data))
 				r.answerForAll()
-				r.wantMention(r.submit(safePart("db", 2, test.data)).PlanNotes, test.want)
+				r.wantMention(r.submit(part("db", 2, test.data)).PlanNotes, test.want)
 			})
 		})
 	}
@@ -225,7 +225,7 @@ func TestPlanSaysWhichDataGetsACheckpoint(t *testing.T) {
 
 func TestUpdateOfOneServiceWarnsThatItTakesNoCheckpoint(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.submit(safePart("db", 1, writingTo("s_data", "1h")))
+		r.submit(part("db", 1, writingTo("s_data", "1h")))
 		r.answerForAll()
 
 		s := r.service("s_db")
@@ -242,10 +242,6 @@ func TestUpdateOfOneServiceWarnsThatItTakesNoCheckpoint(t *testing.T) {
 func TestFailedCheckpointStopsTheDeploy(t *testing.T) {
 	for want, fail := range map[string]func(stackRig){
 		"no room": func(r stackRig) { r.answerFor("s_data", "no room") },
-		"needs a newer version": func(r stackRig) {
-			plantest.Change(r.Swarm, r.volumeNamed("s_data").Home, func(n *cluster.Node) { n.Level = cluster.Level5 })
-			r.pass()
-		},
 	} {
 		withStacks(t, func(r stackRig) {
 			r.releaseCafe(cafe(1), 0)
@@ -331,8 +327,8 @@ func TestPlainRollbackAsksOnlyIfALaterVersionHasHadTheData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				r.submit(safePart("db", 1, mounting("data")), safePart("web", 1))
-				r.submit(safePart("db", test.db, mounting("data")), safePart("web", 2))
+				r.submit(part("db", 1, mounting("data")), part("web", 1))
+				r.submit(part("db", test.db, mounting("data")), part("web", 2))
 
 				out, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{})
 				if err != nil {

@@ -31,10 +31,10 @@ func TestARestoreNamesACommandThatMayHaveMigratedItsData(t *testing.T) {
 func TestARevisionForACommandIsNoStepOfARollback(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		for version := 1; version <= 2; version++ {
-			r.submitAll(shoalapi.Submission{Services: stackOf(safePart("web", version)).Services})
+			r.submitAll(shoalapi.Submission{Services: stackOf(part("web", version)).Services})
 			r.awaitLive()
 
-			tool := safePart("tool", version)
+			tool := part("tool", version)
 			tool.Spec.Mode.Replicated.Replicas = new(uint64(0))
 			r.submitAll(shoalapi.Submission{Services: stackOf(tool).Services, IsForCommand: true})
 			r.awaitLive()

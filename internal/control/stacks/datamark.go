@@ -13,9 +13,6 @@ import (
 // draft must not have the stack's new record yet.
 func (d draft) inheritDataMark(sub *submission, stack *cluster.Stack) {
 	snap, latest := d.snapshot(), stack.Latest()
-	if !snap.ManagersSupport(cluster.Level6) {
-		return
-	}
 
 	switch {
 	case sub.dataMark != nil:
@@ -28,7 +25,7 @@ func (d draft) inheritDataMark(sub *submission, stack *cluster.Stack) {
 // recordMigrations marks the stack's data as migrated once all migrations of its rollout have succeeded.
 func (d draft) recordMigrations(stack *cluster.Stack, view *rollout.View) {
 	snap, latest := d.snapshot(), stack.Latest()
-	if !view.HasMigrated() || !snap.ManagersSupport(cluster.Level6) {
+	if !view.HasMigrated() {
 		return
 	}
 
@@ -54,7 +51,7 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 	// The running specs would not do: after a failed migration, the database stays on its new volume.
 	live, exists := store.Get[*cluster.Config](snap, loadStack(snap, s.stack).LastLive().ID)
 	specs := s.specs()
-	if !exists || !newestBehavior(specs).RerunsMigrations || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
+	if !exists || !hasComposeMode(specs) || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
 		return ""
 	}
 	if volume := specs.FindReplacedVolume(readRevision(live).Services); volume != "" {

@@ -77,14 +77,14 @@ var migrationStyles = map[string]migrationStyle{
 	"hook with automatic rollback": {"s_web.pre-start.1", func(version int) []shoalapi.SubmittedService {
 		return []shoalapi.SubmittedService{
 			part("db", 1, mounting("data")),
-			safePart("web", version, migrating, needsDB),
+			part("web", version, migrating, needsDB),
 		}
 	}},
 	"service": {"s_migrate.1", func(version int) []shoalapi.SubmittedService {
 		return []shoalapi.SubmittedService{
 			part("db", 1, mounting("data")),
-			safePart("migrate", version, runningOnce, needsDB),
-			safePart("web", version, dependingOn("migrate:"+cluster.ServiceCompleted)),
+			part("migrate", version, runningOnce, needsDB),
+			part("web", version, dependingOn("migrate:"+cluster.ServiceCompleted)),
 		}
 	}},
 }
@@ -156,7 +156,7 @@ func TestDeployMigratesAnotherVolume(t *testing.T) {
 	forEachMigrationStyle(t, func(r stackRig, style migrationStyle) {
 		onVolume := func(name string) migrationStyle {
 			return migrationStyle{style.task, func(version int) []shoalapi.SubmittedService {
-				return append(style.parts(version)[1:], safePart("db", 1, mounting(name)))
+				return append(style.parts(version)[1:], part("db", 1, mounting(name)))
 			}}
 		}
 		r.migrateTo(onVolume("data"), 1, 0)
@@ -235,6 +235,7 @@ func TestPartialDeployLeavesDataUnmigrated(t *testing.T) {
 		r.restoreVolume(empty)
 
 		r.submitAll(shoalapi.Submission{Services: []shoalapi.SubmittedService{part("api", 2, migrating)}})
+		r.passAfter(time.Hour) // no node takes the checkpoint
 		r.end("s_api.pre-start.1", 0)
 		r.wantUnmigrated("data")
 	})
@@ -248,7 +249,7 @@ func (r stackRig) restoreSwarm(at time.Time) {
 		r.Fatal(err)
 	}
 
-	r.Node("x", func(n *cluster.Node) { n.Level = cluster.Level })
+	r.Node("x")
 	for v := range store.List[*cluster.Volume](r.Store.Snapshot()) {
 		plantest.Change(r.Swarm, v.ID, func(v *cluster.Volume) { v.Home = "x" })
 	}
@@ -346,7 +347,7 @@ func (r stackRig) wantUpdatesPaused(git, images bool) {
 }
 
 func (r stackRig) deployWithAutomaticUpdates() {
-	r.submit(safePart("web", 1, labeled(cluster.LabelImageCheck, "1h")), safePart("spare", 1, withReplicas(0)))
+	r.submit(part("web", 1, labeled(cluster.LabelImageCheck, "1h")), part("spare", 1, withReplicas(0)))
 	if _, exists := store.Get[*cluster.Follow](r.Store.Snapshot(), "s"); !exists {
 		f := &cluster.Follow{ID: "s"}
 		f.Status.Tried.State = cluster.FollowDeployed

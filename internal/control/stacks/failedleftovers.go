@@ -24,9 +24,6 @@ type failedLeftovers struct {
 // revision. written has the specs that the services get.
 func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, written, recorded rollout.Specs) {
 	s.carried = failedLeftovers{}
-	if !snap.ManagersSupport(cluster.Level8) {
-		return
-	}
 	if s.restore != nil {
 		s.carried.code = maps.Clone(s.restore.Point.KeptCode)
 	}

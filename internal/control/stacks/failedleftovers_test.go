@@ -29,13 +29,13 @@ func TestImageOfAFailedRevisionStaysKnownAfterChangesOfVariables(t *testing.T) {
 	parts := func(file string, variable string) []shoalapi.SubmittedService {
 		namingImage := func(s *swarm.ServiceSpec) { s.Labels["com.docker.stack.image"] = file }
 		return []shoalapi.SubmittedService{
-			safePart("db", 1, mounting("data"), withImage(file), namingImage), safePart("web", 1, withVariable(variable)),
+			part("db", 1, mounting("data"), withImage(file), namingImage), part("web", 1, withVariable(variable)),
 		}
 	}
 
 	withStacks(t, func(r stackRig) {
 		r.submit(parts("v:1", "V=1")...)
-		r.submit(parts("v:2", "V=1")[0], safePart("web", 2, migrating, dependingOn("db")))
+		r.submit(parts("v:2", "V=1")[0], part("web", 2, migrating, dependingOn("db")))
 		r.end("s_web.pre-start.1", 1)
 		r.passWithoutScans()
 		r.wantHistory("1=superseded 2=failed")
@@ -63,16 +63,16 @@ func TestImageOfAFailedRevisionStaysKnownAfterChangesOfVariables(t *testing.T) {
 
 func TestServiceThatAFailedRevisionHasPrunedIsNoChangeByHand(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		db := safePart("db", 1, mounting("data"))
-		r.submit(db, safePart("web", 1))
-		r.submit(safePart("pg", 2, mounting("data")), safePart("web", 2, migrating, dependingOn("pg")))
+		db := part("db", 1, mounting("data"))
+		r.submit(db, part("web", 1))
+		r.submit(part("pg", 2, mounting("data")), part("web", 2, migrating, dependingOn("pg")))
 		r.end("s_web.pre-start.1", 1)
 		r.passWithoutScans()
 		r.wantHistory("1=superseded 2=failed")
 		r.wantPending("")
 
 		for _, variable := range []string{"V=2", "V=3"} {
-			r.wantChanges(r.changeVariable(db, safePart("web", 1, withVariable(variable))).ChangesByHand, "")
+			r.wantChanges(r.changeVariable(db, part("web", 1, withVariable(variable))).ChangesByHand, "")
 			r.awaitLive()
 			r.want("s_pg.1=2 s_web.1=1")
 			r.wantPending("")

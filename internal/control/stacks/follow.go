@@ -160,23 +160,7 @@ func normalizeAllow(allow, known []string) ([]string, error) {
 	return slices.Compact(slices.Sorted(slices.Values(allow))), nil
 }
 
-// requireFollowLevel keeps a spec from a swarm whose next leader might not understand it.
-func requireFollowLevel(tx *store.Tx, spec cluster.FollowSpec) error {
-	ofLevel5 := []string{
-		shoalapi.AllowEmptyValues, shoalapi.AllowNewPaths, shoalapi.AllowUnbuilt, shoalapi.AllowSubmodules,
-	}
-	for _, name := range spec.Allow {
-		if !slices.Contains(ofLevel5, name) {
-			return tx.RequireLevel(cluster.Level6, "stack follow --allow "+name)
-		}
-	}
-	return tx.RequireLevel(spec.Feature().Level, spec.Feature().Name)
-}
-
 func (d draft) putFollow(tx *store.Tx, who roles.Person, stack string, spec cluster.FollowSpec) error {
-	if err := requireFollowLevel(tx, spec); err != nil {
-		return err
-	}
 	if err := checkFollowsPreviews(tx.Snapshot, stack, spec); err != nil {
 		return err
 	}
@@ -288,9 +272,6 @@ func (c *Controller) SyncFollow(ctx context.Context, stack string, options shoal
 		f.Status = cluster.FollowStatus{HostKey: old.Status.HostKey}
 		f.SupersedeAttempts(m.Store.Now())
 		if len(allow) > 0 {
-			if !tx.ManagersSupport(cluster.Level6) {
-				return refusal("stack sync --allow needs a newer version of Shoal on every manager: run 'shoal upgrade'")
-			}
 			f.Status.AllowOnce, f.Status.AllowCommit = strings.Join(allow, ","), options.Commit
 		}
 

@@ -21,7 +21,6 @@ var plainSync shoalapi.FollowSync
 // newFollowingStacks signs anna in through a group, and gives the secrets content.
 func newFollowingStacks(t *testing.T) *twoStacks {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 
 	grants := []cluster.Grant{"operator:shop"}
 	w.anna = roles.WithPerson(t.Context(), roles.Person{Name: "anna", Via: "OIDC", Grants: grants})

@@ -99,7 +99,7 @@ func TestARenameWithoutPruneKeepsItsChecks(t *testing.T) {
 func TestALoopbackAnswerFollowsARenameWithoutPrune(t *testing.T) {
 	withPublicNodes(t, func(r stackRig) {
 		r.answerLoopback()
-		renamed := stackOf(safePart("pg", 1, publishingPorts([2]uint32{15432, 5432})))
+		renamed := stackOf(part("pg", 1, publishingPorts([2]uint32{15432, 5432})))
 		renamed.Prune = false
 		r.submitAll(renamed)
 		r.wantLabel("s_pg", cluster.LabelPublishAddress, "127.0.0.1")

@@ -18,38 +18,35 @@ func TestAServiceWithAnIdleRestrictionStaysOperable(t *testing.T) {
 	misspelled := labeled(key, "true")
 
 	withStallingTasks(t, "it is scaled, gets variables and goes back", func(r stackRig) {
-		r.submit(safePart("web", 1))
-		r.wantRefusal(r.Context(), r.rereading(safePart("web", 1, misspelled)), refusal)
+		r.submit(part("web", 1))
+		r.wantRefusal(r.Context(), r.rereading(part("web", 1, misspelled)), refusal)
 
 		stored := r.service("s_web").Clone().(*cluster.Service) // as version 0.6 has accepted it
 		misspelled(&stored.Spec)
 		r.write(store.PutSpec(stored))
-		r.wantRefusal(r.Context(), stackOf(safePart("web", 1, misspelled)), refusal)
-		if got := r.inspect(r.Context()).Reminders; len(got) != 1 || !strings.Contains(got[0], cluster.LabelSignIn) {
-			r.Errorf("got the reminders %q, want one that names the label that was meant", got)
-		}
+		r.wantRefusal(r.Context(), stackOf(part("web", 1, misspelled)), refusal)
 
 		for _, replicas := range []uint64{2, 1} {
 			r.updateByHand("s_web", func(s *swarm.ServiceSpec) { s.Mode.Replicated.Replicas = &replicas })
 			r.pass()
 		}
 
-		r.changeVariable(safePart("web", 1, misspelled, labeled("owner", "ann")))
-		r.submit(safePart("web", 2, stalling))
+		r.changeVariable(part("web", 1, misspelled, labeled("owner", "ann")))
+		r.submit(part("web", 2, stalling))
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 		r.want("s_web.1=1")
 		if revisions := r.inspect(r.Context()).Revisions; !revisions[len(revisions)-1].WentBack {
 			r.Errorf("got the revisions %+v, want that the last has gone back", revisions)
 		}
 
-		r.submit(safePart("web", 3))
+		r.submit(part("web", 3))
 		r.rollBackStack()
 		r.want("s_web.1=1")
 	})
 
 	withStallingTasks(t, "no request adds the label", func(r stackRig) {
-		r.submit(safePart("web", 1))
-		old, next := r.service("s_web"), safePart("web", 1, misspelled).Spec
+		r.submit(part("web", 1))
+		old, next := r.service("s_web"), part("web", 1, misspelled).Spec
 		_, err := r.control.UpdateService(r.Context(), old.ID, old.Version.Index, next, control.UpdateOptions{})
 		if !strings.Contains(fmt.Sprint(err), refusal) {
 			r.Errorf("got the error %v, want a refusal", err)

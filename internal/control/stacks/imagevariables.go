@@ -19,12 +19,7 @@ import (
 
 // vouchForImageVariables sets the [cluster.ImageVariable.IsAccepted] of a deploy, whose Variables are its own copy.
 func (s *submission) vouchForImageVariables(ctx context.Context, snap *store.Snapshot) {
-	if !snap.ManagersSupport(cluster.Level8) { // an older leader would roll back the image, and leave the variable
-		s.Variables.Images = nil
-		return
-	}
-
-	unaccepted := control.ListUnaccepted(snap, snap.VariablesForDeploy(s.stack))
+	unaccepted := snap.VariablesForDeploy(s.stack).Unaccepted
 	s.Variables.Images = slices.Clone(s.Variables.Images)
 	for i, v := range s.Variables.Images {
 		_, isUnaccepted := unaccepted.Find(v.VariableID)
@@ -86,7 +81,7 @@ func (d draft) withImageVariables(
 	by, author string,
 ) (*cluster.Variables, error) {
 	snap := d.snapshot()
-	record := control.WithAuthors(snap, snap.Variables(stack, false))
+	record := cluster.ShallowCopy(snap.Variables(stack, false))
 	record.Number = cmp.Or(record.Number, snap.Index()) // as in changeVariables
 
 	next, err := record.WithImageVariables(changes, by, d.m.Store.Now())
@@ -97,7 +92,7 @@ func (d draft) withImageVariables(
 	record.VariableSet = next
 	for _, v := range changes {
 		record.Unaccepted = record.Unaccepted.Without(v.VariableID)
-		if record.KnowsAuthors && !v.IsAccepted {
+		if !v.IsAccepted {
 			record.Unaccepted = record.Unaccepted.With(cluster.UnacceptedVariable{
 				VariableID:       v.VariableID,
 				By:               author,

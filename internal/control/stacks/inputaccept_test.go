@@ -54,16 +54,6 @@ func TestAcceptanceIsForOneVersion(t *testing.T) {
 	})
 }
 
-// A client of version 0.6 says what a variable has shaped, and misses a Dockerfile's FROM.
-func TestWhatAClientHasTracedIsIgnored(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		r.storeDir(r.asOperator(), "x")
-		next := r.readingDir(part("host", 1, bindingHost("/srv")), part("web", 1))
-		next.Shaping = &shoalapi.Shaping{}
-		r.wantRefusal(r.asAdmin(), next, "anna has stored variable DIR")
-	})
-}
-
 func TestAcceptingVariablesWithoutADeploy(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		look := func() cluster.VariableChange {
@@ -122,42 +112,6 @@ func TestCommandInAnAdminOnlyServiceNeedsAnAcceptance(t *testing.T) {
 	})
 }
 
-func TestVariableThatWasLiveInVersion06(t *testing.T) {
-	for name, isInAdminsFiles := range map[string]bool{"in an admin's files": true, "in an operator's": false} {
-		t.Run(name, func(t *testing.T) {
-			withStacks(t, func(r stackRig) {
-				host := func(n int) shoalapi.SubmittedService { return part("host", n, bindingHost("/srv")) }
-				r.setManagerLevel(cluster.Level7)
-				r.deployAs(r.asAdmin(), r.readingDir(host(1), part("web", 1)))
-				r.storeDir(r.asOperator(), "x")
-
-				live := r.readingDir(host(1), part("web", 2))
-				if !isInAdminsFiles {
-					live.Files[0].Text = "second"
-				}
-				r.deployAs(r.asOperator(), live)
-
-				r.setManagerLevel(cluster.Level8)
-				command := shoalapi.Command{Args: []string{"true"}}
-				if _, err := r.control.StartCommand(r.asAdmin(), "s_host", command); err != nil {
-					t.Errorf("got %v, want no question for a request that reads no variable", err)
-				}
-				r.wantRefusal(r.asAdmin(), r.readingDir(host(1), part("web", 2, bindingHost("/"))), "variable DIR")
-				if !isInAdminsFiles {
-					r.wantRefusal(r.asAdmin(), r.readingDir(host(2), part("web", 2)), "variable DIR")
-					return
-				}
-				r.deployAs(r.asAdmin(), r.readingDir(host(2), part("web", 2)))
-
-				// A value that goes live after the upgrade has no such standing.
-				r.storeDir(r.asOperator(), "y")
-				r.deployAs(r.asOperator(), r.readingDir(host(2), part("web", 3)))
-				r.wantRefusal(r.asAdmin(), r.readingDir(host(3), part("web", 3)), "variable DIR")
-			})
-		})
-	}
-}
-
 func (r stackRig) pushAs(ctx context.Context, content string) {
 	r.Helper()
 	manifest := ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: digest.FromString(content), Size: 1}
@@ -196,15 +150,16 @@ func TestSecretFromBeforeTheUpgrade(t *testing.T) {
 	for _, isLive := range []bool{true, false} {
 		withStacks(t, func(r stackRig) {
 			key := swarm.SecretSpec{Annotations: swarm.Annotations{Name: "s_key", Labels: inStack("s")}, Data: []byte("x")}
-			r.setManagerLevel(cluster.Level6)
 			if _, err := r.control.CreateSecret(r.asAdmin(), key); err != nil {
 				t.Fatal(err)
 			}
+
+			stored, _ := r.Store.Snapshot().SecretByName("s_key")
+			plantest.Change(r.Swarm, stored.ID, func(s *cluster.Secret) { s.WrittenBy = nil })
 			if isLive {
 				r.deployAs(r.asAdmin(), stackOf(part("host", 1, withKey, bindingHost("/srv"))))
 			}
 
-			r.setManagerLevel(cluster.Level7)
 			r.write(store.Create(&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:s"}}))
 			next := stackOf(part("host", 2, withKey, bindingHost("/srv")))
 			if !isLive {

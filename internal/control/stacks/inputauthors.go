@@ -17,17 +17,6 @@ import (
 // actsAsAdmin reports whether the operator restrictions are lifted for the requests of ctx.
 func actsAsAdmin(ctx context.Context) bool { return roles.Require(ctx, roles.Administer, "") == nil }
 
-// settleAuthors stores the result of [control.WithAuthors] before a submission, which would make other values live.
-func (d draft) settleAuthors(stack string) {
-	old := d.snapshot().Variables(stack, false)
-	record := control.WithAuthors(d.snapshot(), old)
-	learnsAuthors := record.KnowsAuthors != old.KnowsAuthors && len(old.Variables) > 0
-	learnsLive := record.KnowsLive != old.KnowsLive && len(old.Unaccepted) > 0
-	if learnsAuthors || learnsLive {
-		d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
-	}
-}
-
 // noteAuthor returns what is unaccepted after the person in ctx has made a change, which has turned old into changed.
 func noteAuthor(
 	ctx context.Context,
@@ -35,10 +24,6 @@ func noteAuthor(
 	change cluster.VariableChange,
 	changed cluster.VariableSet,
 ) cluster.Unaccepted {
-	if !old.KnowsAuthors {
-		return nil
-	}
-
 	who, _ := roles.PersonFrom(ctx)
 	list := old.Unaccepted
 	for _, name := range change.Names() {
@@ -49,7 +34,6 @@ func noteAuthor(
 		entry, wasUnaccepted := list.Find(id)
 		entry.ReplacesAccepted = entry.ReplacesAccepted || (existed && !wasUnaccepted) || old.HasFallback(id)
 		entry.VariableID, entry.By, entry.IsRemoved = id, who.Name, !exists
-		entry.WasLive, entry.WasInAdminsFiles = false, false
 
 		switch {
 		case existed && slices.Contains(change.Generate, name): // it keeps a value that nobody has looked at
@@ -98,7 +82,7 @@ func keepRemovals(ctx context.Context, snap *store.Snapshot, old *cluster.Variab
 		return nil
 	}
 
-	record := control.WithAuthors(snap, old)
+	record := cluster.ShallowCopy(old)
 	for _, v := range old.Variables {
 		removal := cluster.VariableChange{File: v.File, Remove: []string{v.Name}}
 		record.Unaccepted = noteAuthor(ctx, record, removal, cluster.VariableSet{})
@@ -116,16 +100,16 @@ func listUnacceptedOfOthers(ctx context.Context, snap *store.Snapshot, record *c
 	who, _ := roles.PersonFrom(ctx)
 	switch {
 	case actsAsAdmin(ctx):
-		return control.ListUnaccepted(snap, record)
+		return record.Unaccepted
 	case who.Via == "git": // operators can deploy any repository that way, so their variables gain them nothing
 		return nil
 	}
 
 	isOwn := func(v cluster.UnacceptedVariable) bool { return v.By == who.Name }
-	return slices.DeleteFunc(slices.Clone(control.ListUnaccepted(snap, record)), isOwn)
+	return slices.DeleteFunc(slices.Clone(record.Unaccepted), isOwn)
 }
 
-// findFilesAuthor returns the author of a revision's files. Before [cluster.Level7] an operator could replace them
+// findFilesAuthor returns the author of a revision's files. Before 0.6.0 an operator could replace them
 // without a trace, so their author has no name, and is an admin only if nobody else deploys the stack.
 func findFilesAuthor(snap *store.Snapshot, stack string, r cluster.Revision) cluster.InputAuthor {
 	if r.Variables != nil && r.Variables.FilesBy != nil {

@@ -95,18 +95,16 @@ func (s *submission) findOperatorFiles() *control.OperatorInput {
 }
 
 // listAwaited returns the variables of a record that can hold up a change of an admin-only service.
-func listAwaited(snap *store.Snapshot, record *cluster.Variables) (ids []cluster.VariableID) {
-	for _, v := range control.ListUnaccepted(snap, record) {
-		if !v.WasInAdminsFiles {
-			ids = append(ids, v.VariableID)
-		}
+func listAwaited(record *cluster.Variables) (ids []cluster.VariableID) {
+	for _, v := range record.Unaccepted {
+		ids = append(ids, v.VariableID)
 	}
 	return ids
 }
 
 // describeAwaited returns a reminder if a stack with an admin-only service has unaccepted variables.
 func describeAwaited(snap *store.Snapshot, stack string) []string {
-	awaited := listAwaited(snap, snap.Variables(stack, false))
+	awaited := listAwaited(snap.Variables(stack, false))
 	isAdminOnly := func(s *cluster.Service) bool { return roles.CheckConfined(snap, &s.Spec) != nil }
 	if len(awaited) == 0 || !slices.ContainsFunc(snap.StackServices(stack), isAdminOnly) {
 		return nil
@@ -119,7 +117,7 @@ func describeAwaited(snap *store.Snapshot, stack string) []string {
 // explainToOperator adds the likely cause to the refusal of an operator's submission. One stored value that changes an
 // admin-only service makes every deploy fail, also of other changes.
 func (s *submission) explainToOperator(snap *store.Snapshot, err error) error {
-	awaited := listAwaited(snap, snap.Variables(s.stack, false))
+	awaited := listAwaited(snap.Variables(s.stack, false))
 	if !errdefs.IsPermissionDenied(err) || !s.isFromFiles() || len(awaited) == 0 {
 		return err
 	}

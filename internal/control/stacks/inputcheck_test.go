@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -72,10 +73,6 @@ func (r stackRig) wantUnaccepted(want string) {
 	if strings.Join(got, ", ") != want {
 		r.Errorf("got the unaccepted variables %q, want %q", got, want)
 	}
-}
-
-func (r stackRig) setManagerLevel(level int) {
-	plantest.Change(r.Swarm, "node1id", func(n *cluster.Node) { n.Level = level })
 }
 
 func bindingHost(path string) specOption {
@@ -184,9 +181,9 @@ func (r stackRig) wantAuditDetail(want string) {
 func TestAutomaticRollbackRestoresTheAuthor(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		r.storeDir(r.asOperator(), "/etc")
-		r.deployAs(r.asOperator(), r.readingDir(safePart("web", 1)))
+		r.deployAs(r.asOperator(), r.readingDir(part("web", 1)))
 
-		next := r.readingDir(safePart("web", 2, migrating))
+		next := r.readingDir(part("web", 2, migrating))
 		next.VariableChange = &cluster.VariableChange{Set: map[string]string{"DIR": "/srv"}}
 		r.deployAs(r.asAdmin(), next)
 		r.wantUnaccepted("")
@@ -252,26 +249,35 @@ func TestOperatorCannotWriteARevisionThatVouchesForItsFiles(t *testing.T) {
 	})
 }
 
+// migrateInputsFrom05 removes the authors of the stack's variables and files, which 0.5.0 lacks, and migrates them.
+func (r stackRig) migrateInputsFrom05() {
+	plantest.Change(r.Swarm, r.Store.Snapshot().Variables("s", false).Key(), func(v *cluster.Variables) {
+		v.KnowsAuthors, v.Unaccepted = false, nil
+	})
+	plantest.Change(r.Swarm, r.Store.Snapshot().Revisions("s")[0].ID, func(c *cluster.Config) {
+		revision, _ := cluster.ParseRevision(&c.Spec)
+		revision.Variables.FilesBy = nil
+		c.Spec, _, _ = revision.Config("s", 1)
+	})
+
+	r.beginUpgrade()
+	if err := migrate.FinishUpgrade(r.Context(), r.Store); err != nil {
+		r.Fatal(err)
+	}
+}
+
 func TestInputsFromBeforeTheUpgrade(t *testing.T) {
 	for name, hasOperator := range map[string]bool{"with an operator": true, "without": false} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				r.setManagerLevel(cluster.Level6)
-				plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) {
-					s.Level, s.FounderLevel = cluster.Level6, cluster.Level6
-				})
+				r.storeDir(r.asAdmin(), "/srv")
+				r.deployAs(r.asAdmin(), r.readingDir(part("host", 1, bindingHost("/srv"), asIn07)))
+				r.changeAs(r.asOperator(), cluster.VariableChange{Set: map[string]string{"COMPOSE_PROFILES": "tools"}})
 				if hasOperator {
 					r.write(store.Create(&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:s"}}))
 				}
 
-				r.storeDir(r.asOperator(), "/srv")
-				r.deployAs(r.asAdmin(), r.readingDir(part("host", 1, bindingHost("/srv"))))
-				r.changeAs(r.asOperator(), cluster.VariableChange{Set: map[string]string{"COMPOSE_PROFILES": "tools"}})
-				if r.Store.Snapshot().Variables("s", false).KnowsAuthors {
-					t.Error("the record has authors, which the older manager would drop")
-				}
-
-				r.setManagerLevel(cluster.Level7)
+				r.migrateInputsFrom05()
 				reread := r.readingDir(part("host", 2, bindingHost("/srv")))
 				reread.BasedOn = 1
 				if hasOperator {
@@ -285,9 +291,6 @@ func TestInputsFromBeforeTheUpgrade(t *testing.T) {
 				}
 
 				r.deployAs(r.asAdmin(), reread)
-				if level := r.Store.Snapshot().Swarm().Level; level != cluster.Level6 {
-					t.Errorf("got the level %d, want 6, from which the upgrade can be undone", level)
-				}
 			})
 		})
 	}

@@ -58,11 +58,11 @@ func TestWithdrawingAGrantAcceptsNoChangeByHand(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		r.write(store.Create(&cluster.Account{ID: "anna", Grants: []cluster.Grant{"operator:s"}}))
 		r.grant("/srv:rw")
-		r.deployAs(r.asAdmin(), r.readingDir(safePart("host", 1, bindingHost("/srv"))))
+		r.deployAs(r.asAdmin(), r.readingDir(part("host", 1, bindingHost("/srv"))))
 		r.editByHand("s_host", adding("LD_PRELOAD=/host/x.so"))
 		r.grant(cluster.PolicyNone)
 
-		reread := r.readingDir(safePart("host", 1, bindingHost("/srv"), locksMemory))
+		reread := r.readingDir(part("host", 1, bindingHost("/srv"), locksMemory))
 		reread.BasedOn = 1
 		r.wantRefusal(r.asAdmin(), reread, "the changes by hand that s_host keeps")
 	})

@@ -43,8 +43,7 @@ func InspectStack(
 	now time.Time,
 	isBrief bool,
 ) *shoalapi.Stack {
-	reader, out := visible.To(ctx), shoalapi.Stack{TakesSubmissions: takesSubmissions(snap)}
-	out.SupportsSafeDeploys = snap.HasLevel(cluster.Level6) || snap.MayTakeLevel(cluster.Level6)
+	reader, out := visible.To(ctx), shoalapi.Stack{TakesSubmissions: true, SupportsSafeDeploys: true}
 	if !reader.SeesStack(name) {
 		return &out
 	}
@@ -56,7 +55,7 @@ func InspectStack(
 	out.Maintenance = inspectMaintenance(snap, name)
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
 	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, measured.Reports, name),
-		describeIdleRestrictions(snap, name), describeBypasses(snap, name), describeOpenDatabases(snap, name),
+		describeBypasses(snap, name), describeOpenDatabases(snap, name),
 		describeAwaited(snap, name))
 
 	var blockedRoutes map[string][]string

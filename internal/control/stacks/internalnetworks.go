@@ -47,7 +47,7 @@ func (s *submission) keepInternalServicesClosed(snap *store.Snapshot, olds []*cl
 			// Even without a port or a route, since the label's removal would count as a loss.
 			s.closeEgress(spec, ofPolicy)
 		case !control.JoinsMesh(spec), ofPolicy == noEgress:
-		case hadOutbound || !cluster.BehaviorOf(spec.Labels).IsComposeMode:
+		case hadOutbound || !cluster.IsComposeMode(spec.Labels):
 			s.warn("%s has outbound access through its port or route, although all its networks are internal: "+
 				"set %s=%s under deploy.labels", spec.Name, cluster.LabelEgress, noEgress)
 		default:
@@ -74,7 +74,7 @@ func (s *submission) hasOnlyInternalNetworks(snap *store.Snapshot, spec *swarm.S
 func (s *submission) checkInternalPorts(spec, open *swarm.ServiceSpec) error {
 	const problem = "which Compose keeps closed since all its networks are internal: " +
 		"remove the port, bind it to 127.0.0.1, or list its clients in " + cluster.LabelPublishFrom
-	if !cluster.BehaviorOf(spec.Labels).IsComposeMode || !control.JoinsMesh(spec) {
+	if !cluster.IsComposeMode(spec.Labels) || !control.JoinsMesh(spec) {
 		return nil
 	}
 

@@ -15,7 +15,7 @@ import (
 
 // withWebOn returns a stack whose service web is on the named networks, of which s_back is internal.
 func withWebOn(networks string, options ...specOption) shoalapi.Submission {
-	web := safePart("web", 1, options...)
+	web := part("web", 1, options...)
 	for _, name := range strings.Fields(networks) {
 		task := &web.Spec.TaskTemplate
 		task.Networks = append(task.Networks, swarm.NetworkAttachmentConfig{Target: name})

@@ -11,12 +11,12 @@ import (
 
 func TestADeployStartsAStoppedServerWithItsFiles(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.submit(safePart("db", 1, runningOnce))
+		r.submit(part("db", 1, runningOnce))
 		r.wantHistory("1=live")
 		before := r.task("s_db")
 		r.end("s_db", 255)
 
-		r.submit(safePart("db", 1, runningOnce))
+		r.submit(part("db", 1, runningOnce))
 		if after := r.task("s_db"); !cluster.SameContainer(&before.Spec, &after.Spec) {
 			t.Errorf("got ForceUpdate %d, which asks for a fresh container, want a restart", after.Spec.ForceUpdate)
 		}
@@ -34,7 +34,7 @@ func TestFilesDoNotOutlastAChangeOfPrivilegesOrEgress(t *testing.T) {
 				plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) {
 					s.Spec.Labels = map[string]string{cluster.LabelAllowPrivileged: "true"}
 				})
-				r.submit(safePart("db", 1))
+				r.submit(part("db", 1))
 				r.editByHand("s_db", func(s *swarm.ServiceSpec) { cluster.RequestRestart(&s.TaskTemplate) })
 				if r.task("s_db").Files.From == "" {
 					t.Fatal("got fresh files after a restart, want those of the task before")
@@ -42,7 +42,7 @@ func TestFilesDoNotOutlastAChangeOfPrivilegesOrEgress(t *testing.T) {
 
 				for _, options := range [][]specOption{{labeled(label, value)}, nil} {
 					before := r.task("s_db")
-					r.submit(safePart("db", 1, options...))
+					r.submit(part("db", 1, options...))
 					if after := r.task("s_db"); after.ID == before.ID || after.Files.From != "" {
 						t.Errorf("got task %s with the files of %q, want a new one with fresh files",
 							after.ID, after.Files.From)
@@ -72,7 +72,7 @@ func TestAStartFirstServiceKeepsItsFilesUnlessItsTasksOverlap(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				r.submit(safePart("web", 1, startingFirst))
+				r.submit(part("web", 1, startingFirst))
 				before := r.task("s_web")
 				c.happen(r)
 

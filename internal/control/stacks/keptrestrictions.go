@@ -54,7 +54,7 @@ func keepRestrictionsOf(snap *store.Snapshot, stack *cluster.Stack, s *cluster.S
 		}
 		return isOpenIn(&s.Spec) && (known.Deployed == nil || isOpenIn(known.Deployed))
 	}
-	stack.LoopbackPorts = storableLoopbackPorts(snap, slices.DeleteFunc(listLoopbackPorts(snap, stack.ID), isOverruled))
+	stack.LoopbackPorts = distinctLoopbackPorts(slices.DeleteFunc(listLoopbackPorts(snap, stack.ID), isOverruled))
 }
 
 // checkRoomToKeep refuses a stack's next record if its kept restrictions exceed a bound. Dropping the oldest instead
@@ -348,7 +348,7 @@ func (c *Controller) EndKeptRestriction(ctx context.Context, stackName, name str
 		answers := slices.DeleteFunc(listLoopbackPorts(tx.Snapshot, stackName), func(a cluster.LoopbackPort) bool {
 			return nameLoopbackPort(stackName, a) == name
 		})
-		stack.LoopbackPorts = storableLoopbackPorts(tx.Snapshot, answers)
+		stack.LoopbackPorts = distinctLoopbackPorts(answers)
 		stack.HandRestrictions = slices.DeleteFunc(stack.HandRestrictions, func(r cluster.HandRestriction) bool {
 			return nameHandRestriction(stackName, r) == name
 		})

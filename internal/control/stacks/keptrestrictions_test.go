@@ -64,49 +64,49 @@ func (r stackRig) wantLabel(service, key, want string) {
 
 func (r stackRig) answerLoopback() {
 	r.Helper()
-	first := stackOf(safePart("db", 1, onPostgresPort))
+	first := stackOf(part("db", 1, onPostgresPort))
 	first.LoopbackPorts = postgresPort
 	r.submitAll(first)
 }
 
 func TestALoopbackAnswerBelongsToItsPort(t *testing.T) {
 	for name, change := range map[string]func(stackRig){
-		"rename": func(r stackRig) { r.submitAs(r.asOperator(), safePart("pg", 1, onPostgresPort)) },
+		"rename": func(r stackRig) { r.submitAs(r.asOperator(), part("pg", 1, onPostgresPort)) },
 		"rename and another number": func(r stackRig) {
-			r.submitAs(r.asOperator(), safePart("pg", 1, publishingPorts([2]uint32{15432, 5432})))
+			r.submitAs(r.asOperator(), part("pg", 1, publishingPorts([2]uint32{15432, 5432})))
 		},
 		"a proxy takes the port": func(r stackRig) {
-			r.submit(safePart("db", 1), safePart("pg", 1, publishingPorts([2]uint32{5432, 6432})))
+			r.submit(part("db", 1), part("pg", 1, publishingPorts([2]uint32{5432, 6432})))
 		},
 		"a deploy without it in between": func(r stackRig) {
-			r.submit(safePart("web", 1))
-			r.submit(safePart("pg", 1, onPostgresPort))
+			r.submit(part("web", 1))
+			r.submit(part("pg", 1, onPostgresPort))
 		},
 		"down": func(r stackRig) {
 			r.takeDown(r.asOperator())
-			r.submitAs(r.asOperator(), safePart("pg", 1, onPostgresPort))
+			r.submitAs(r.asOperator(), part("pg", 1, onPostgresPort))
 		},
 		"Docker's client": func(r stackRig) {
 			r.takeDown(r.Context())
-			spec := safePart("pg", 1, onPostgresPort).Spec
+			spec := part("pg", 1, onPostgresPort).Spec
 			if _, err := r.stacks.CreateService(r.Context(), spec, control.UpdateOptions{}); err != nil {
 				r.Fatal(err)
 			}
 		},
 		"the port is added by hand": func(r stackRig) {
-			r.submit(safePart("pg", 1))
-			old, spec := r.service("s_pg"), safePart("pg", 1, onPostgresPort).Spec
+			r.submit(part("pg", 1))
+			old, spec := r.service("s_pg"), part("pg", 1, onPostgresPort).Spec
 			_, err := r.stacks.UpdateService(r.asOperator(), old.ID, old.Version.Index, spec, control.UpdateOptions{})
 			if err != nil {
 				r.Fatal(err)
 			}
 		},
 	} {
-		for _, level := range []int{cluster.Level7, cluster.Level8} {
+		for _, level := range []int{cluster.Level, cluster.Level} {
 			t.Run(fmt.Sprint(name, " at level ", level), func(t *testing.T) {
 				withPublicNodes(t, func(r stackRig) {
 					r.answerLoopback()
-					if level == cluster.Level7 {
+					if level == cluster.Level {
 						stored, _ := store.Get[*cluster.Stack](r.Store.Snapshot(), "s")
 						stack := stored.Clone().(*cluster.Stack)
 						stack.LoopbackPorts[0].Published = 0
@@ -123,10 +123,10 @@ func TestALoopbackAnswerBelongsToItsPort(t *testing.T) {
 
 func TestALoopbackAnswerLeavesAnOpenDatabaseAlone(t *testing.T) {
 	withPublicNodes(t, func(r stackRig) {
-		other := safePart("other", 1, publishingPorts([2]uint32{5433, 5432}))
+		other := part("other", 1, publishingPorts([2]uint32{5433, 5432}))
 		r.answerLoopback()
-		r.submit(safePart("db", 1, onPostgresPort), other)
-		r.submit(safePart("pg", 1, onPostgresPort), other)
+		r.submit(part("db", 1, onPostgresPort), other)
+		r.submit(part("pg", 1, onPostgresPort), other)
 		r.wantLabel("s_pg", cluster.LabelPublishAddress, "127.0.0.1")
 		r.wantLabel("s_other", cluster.LabelPublishAddress, "")
 	})
@@ -135,7 +135,7 @@ func TestALoopbackAnswerLeavesAnOpenDatabaseAlone(t *testing.T) {
 func TestOnlyAnAdminOpensALoopbackPort(t *testing.T) {
 	withPublicNodes(t, func(r stackRig) {
 		opened := func(name string) shoalapi.SubmittedService {
-			return safePart(name, 1, onPostgresPort, labeled(cluster.LabelPublishFrom, "any"))
+			return part(name, 1, onPostgresPort, labeled(cluster.LabelPublishFrom, "any"))
 		}
 
 		r.answerLoopback()
@@ -172,11 +172,11 @@ func TestEveryRestrictionByHandOutlastsItsStack(t *testing.T) {
 						exposed = site
 					}
 
-					r.submit(safePart("web", 1, exposed))
+					r.submit(part("web", 1, exposed))
 					r.updateByHand("s_web", x.apply)
 					for range 2 {
 						r.takeDown(r.Context())
-						out := r.submit(safePart(name, 1, exposed))
+						out := r.submit(part(name, 1, exposed))
 						if spec := &r.service("s_" + name).Spec; !x.holds(spec) {
 							r.Fatalf("got the labels %v and the ports %v", spec.Labels, cluster.PortsOf(spec))
 						}
@@ -186,7 +186,7 @@ func TestEveryRestrictionByHandOutlastsItsStack(t *testing.T) {
 						r.wantKept("")
 					}
 
-					if out := r.submit(safePart(name, 1, exposed)); len(out.ChangesByHand) == 0 {
+					if out := r.submit(part(name, 1, exposed)); len(out.ChangesByHand) == 0 {
 						r.Error("the next deploy does not name the change by hand that it undoes")
 					}
 					r.takeDown(r.Context())
@@ -203,22 +203,22 @@ func TestAChangedFileDoesNotOpenWhatWasClosedByHand(t *testing.T) {
 	loopback := labeled(cluster.LabelPublishAddress, "127.0.0.1")
 	moved := publishingPorts([2]uint32{8081, 80})
 	withStacks(t, func(r stackRig) {
-		r.submit(safePart("web", 1, serving(80)))
+		r.submit(part("web", 1, serving(80)))
 		r.updateByHand("s_web", loopback)
 		r.takeDown(r.asOperator())
 		r.wantKept("web/ports")
 
-		r.submitAs(r.asOperator(), safePart("web", 2, serving(80)))
+		r.submitAs(r.asOperator(), part("web", 2, serving(80)))
 		r.wantLabel("s_web", cluster.LabelPublishAddress, "127.0.0.1")
-		r.wantRefusal(r.asOperator(), stackOf(safePart("web", 2, serving(80))), "needs an admin")
+		r.wantRefusal(r.asOperator(), stackOf(part("web", 2, serving(80))), "needs an admin")
 		r.takeDown(r.asOperator())
 
 		const advice = "shoal stack restrictions --end web/ports s"
-		r.wantRefusal(r.Context(), stackOf(safePart("web", 1, moved)), advice)
-		r.wantRefusal(r.asOperator(), stackOf(safePart("front", 1, serving(81))), advice)
+		r.wantRefusal(r.Context(), stackOf(part("web", 1, moved)), advice)
+		r.wantRefusal(r.asOperator(), stackOf(part("front", 1, serving(81))), advice)
 
 		// A file that has the restriction needs no reminder.
-		r.submitAs(r.asOperator(), safePart("front", 1, serving(81), loopback))
+		r.submitAs(r.asOperator(), part("front", 1, serving(81), loopback))
 		r.takeDown(r.asOperator())
 		r.wantKept("")
 	})
@@ -226,10 +226,10 @@ func TestAChangedFileDoesNotOpenWhatWasClosedByHand(t *testing.T) {
 
 func TestAPortThatWasOpenedByHandDoesNotReturn(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.submit(safePart("web", 1, serving(80)))
+		r.submit(part("web", 1, serving(80)))
 		r.updateByHand("s_web", publishingPorts([2]uint32{9090, 90}))
 		r.takeDown(r.Context())
-		r.wantRefusal(r.Context(), stackOf(safePart("web", 1, serving(80))), "would open what was closed by hand")
+		r.wantRefusal(r.Context(), stackOf(part("web", 1, serving(80))), "would open what was closed by hand")
 
 		if err := r.stacks.EndKeptRestriction(r.Context(), "s", "web/ports"); err != nil {
 			r.Fatal(err)
@@ -237,7 +237,7 @@ func TestAPortThatWasOpenedByHandDoesNotReturn(t *testing.T) {
 		if left, exists := store.Get[*cluster.Stack](r.Store.Snapshot(), "s"); exists {
 			r.Errorf("got the record %+v, want none", left)
 		}
-		r.submit(safePart("web", 1, serving(80)))
+		r.submit(part("web", 1, serving(80)))
 		r.wantTarget("s_web", 80)
 	})
 }
@@ -245,11 +245,11 @@ func TestAPortThatWasOpenedByHandDoesNotReturn(t *testing.T) {
 func TestARestrictionWaitsThroughAFailedDeploy(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		release := func(version int) {
-			r.submit(safePart("migrate", version, runningOnce),
-				safePart("web", version, serving(80), dependingOn("migrate:"+cluster.ServiceCompleted)))
+			r.submit(part("migrate", version, runningOnce),
+				part("web", version, serving(80), dependingOn("migrate:"+cluster.ServiceCompleted)))
 		}
 
-		r.submit(safePart("web", 1, serving(80)))
+		r.submit(part("web", 1, serving(80)))
 		r.updateByHand("s_web", labeled(cluster.LabelPublishFrom, "private"))
 		r.takeDown(r.Context())
 		release(2)
@@ -262,7 +262,7 @@ func TestARestrictionWaitsThroughAFailedDeploy(t *testing.T) {
 
 func TestKeptRestrictionsAreBounded(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.submit(safePart("web", 1, serving(80)), safePart("worker", 1))
+		r.submit(part("web", 1, serving(80)), part("worker", 1))
 		r.updateByHand("s_web", labeled(cluster.LabelPublishFrom, "private"))
 		for i := range 1000 {
 			r.write(store.Create(&cluster.Maintenance{ID: fmt.Sprint("gone", i), IsOn: true}))
@@ -283,7 +283,7 @@ func TestKeptRestrictionsAreBounded(t *testing.T) {
 
 func TestADatabaseBehindNATGetsTheQuestion(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		out := r.submit(safePart("db", 1, onPostgresPort))
+		out := r.submit(part("db", 1, onPostgresPort))
 		if len(out.OpenDatabases) != 1 || !out.OpenDatabases[0].IsBehindNAT {
 			r.Fatalf("got the offers %+v, want one behind NAT", out.OpenDatabases)
 		}

@@ -34,10 +34,7 @@ type cause struct{ kind, text, remedy string }
 var (
 	causeSwarmMode = cause{"swarm-mode",
 		"The mode swarm keeps Docker's defaults for %s.",
-		"Deploy once with --reading compose --accept-corrections=" + cluster.BehaviorVersion + "."}
-	causeOlderBehavior = cause{"older-behavior",
-		"The defaults from before " + cluster.BehaviorVersion + " still apply to %s.",
-		"Deploy once with --accept-corrections=" + cluster.BehaviorVersion + "."}
+		"Deploy once with --mode compose."}
 
 	causeQueueOff = cause{"queue-off",
 		"Requests do not wait for the next task of %s.",
@@ -277,15 +274,6 @@ func (v *survey) add(c cause, subject string, promises ...shoalapi.Promise) {
 	l.Subjects = addSorted(l.Subjects, subject)
 }
 
-// addOlderBehavior notes that a service lacks a promise because its stack has kept older defaults.
-func (v *survey) addOlderBehavior(labels map[string]string, subject string, promise shoalapi.Promise) {
-	if cluster.BehaviorOf(labels).IsComposeMode {
-		v.add(causeOlderBehavior, subject, promise)
-	} else {
-		v.add(causeSwarmMode, subject, promise)
-	}
-}
-
 // planLimitations adds the limitations to the answer to a deploy, and decides whether the client shows them.
 func (s *submission) planLimitations(before, after *store.Snapshot, stack *cluster.Stack) {
 	// A preview is thrown away, and the placeholders of an unfinished submission hide its mounts.
@@ -298,14 +286,11 @@ func (s *submission) planLimitations(before, after *store.Snapshot, stack *clust
 		return
 	}
 
-	// Older managers would forget what was shown.
-	isNew, sites := latestNumber(before, s.stack) == 0, listUncheckedSites(after, s.stack)
-	if before.ManagersSupport(cluster.Level8) {
-		hash := hashLimitations(s.out.Limitations, sites)
-		isNew, stack.ShownLimitations = hash != stack.ShownLimitations, hash
-	}
+	sites := listUncheckedSites(after, s.stack)
+	hash := hashLimitations(s.out.Limitations, sites)
+	isDue := hash != stack.ShownLimitations || s.ShowLimitations == shoalapi.ShowAlways
+	stack.ShownLimitations = hash
 
-	isDue := isNew || s.ShowLimitations == shoalapi.ShowAlways
 	s.out.ShowsLimitations = isDue && len(s.out.Limitations) > 0
 	if isDue && len(sites) > 0 {
 		s.note(uncheckedPagesNote, listSubjects(sites))

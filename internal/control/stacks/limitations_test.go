@@ -24,7 +24,7 @@ import (
 // pinnedPart returns a service of a new stack, whose image has a digest.
 func pinnedPart(name string, version int, options ...specOption) shoalapi.SubmittedService {
 	image := fmt.Sprint("v:", version, "@", digest.FromString(fmt.Sprint(version)))
-	return safePart(name, version, slices.Concat([]specOption{withImage(image)}, options)...)
+	return part(name, version, slices.Concat([]specOption{withImage(image)}, options)...)
 }
 
 // planShowing submits services for a client that shows limitations as asked.
@@ -69,7 +69,6 @@ func TestEachRemedyRemovesItsLimitation(t *testing.T) {
 	port, data := serving(80), writingTo("s_data", "")
 	compatible := labeled(cluster.LabelCompatible, "true")
 	queueOff, checkOff := labeled(cluster.LabelQueueTimeout, "off"), labeled(cluster.LabelReadyPort, "false")
-	older := func(s *swarm.ServiceSpec) { delete(s.Labels, cluster.LabelBehavior) }
 	hostMode := func(s *swarm.ServiceSpec) { s.EndpointSpec.Ports[0].PublishMode = swarm.PortConfigPublishModeHost }
 	udp := func(s *swarm.ServiceSpec) { s.EndpointSpec.Ports[0].Protocol = "udp" }
 	dnsrr := func(s *swarm.ServiceSpec) { s.EndpointSpec = &swarm.EndpointSpec{Mode: swarm.ResolutionModeDNSRR} }
@@ -116,8 +115,7 @@ func TestEachRemedyRemovesItsLimitation(t *testing.T) {
 		before, after parts
 		want          string
 	}{
-		"older behavior": {web(port, data, older), web(port, data), "older-behavior [s_data s_web]" + all},
-		"mode swarm":     {web(port, readAsSwarm), web(port), "swarm-mode [s_web]" + unchecked},
+		"mode swarm": {web(port, readAsSwarm), web(port), "swarm-mode [s_web]" + unchecked},
 		"mode swarm with Docker's keys": {
 			web(port, readAsSwarm, dockersWay), web(port, readAsSwarm, dockersWay, withHealthCheck),
 			"swarm-mode [s_web]" + unchecked},
@@ -339,7 +337,7 @@ func TestASeedIsNoServer(t *testing.T) {
 
 func TestRollbackToAnImageWithoutDigestIsNotPromised(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.planShowing("", safePart("web", 1))
+		r.planShowing("", part("web", 1))
 		r.wantLimitations(r.planShowing("", pinnedPart("web", 2)), "unpinned-image [s_web] [rollback]")
 		r.wantLimitations(r.planShowing("", pinnedPart("web", 3)), "")
 	})
@@ -382,14 +380,14 @@ func TestOnlyATagThatHasBeenRebuiltLimitsTheRollback(t *testing.T) {
 		r.write(store.Create(&cluster.Image{ID: "first", Names: []string{tag}}))
 		r.write(store.Create(&cluster.Claim{ID: claim, Owner: "first"}))
 
-		r.planShowing("", safePart("web", 1, withImage("mine:1")))
-		r.wantLimitations(r.planShowing("", safePart("web", 1, withImage("mine:1"), withVariable("A=1"))), "")
+		r.planShowing("", part("web", 1, withImage("mine:1")))
+		r.wantLimitations(r.planShowing("", part("web", 1, withImage("mine:1"), withVariable("A=1"))), "")
 
 		time.Sleep(time.Second)
 		synctest.Wait()
 		r.write(store.Create(&cluster.Image{ID: "second", Names: []string{tag}}))
 		plantest.Change(r.Swarm, claim, func(c *cluster.Claim) { c.Owner = "second" })
-		r.wantLimitations(r.planShowing("", safePart("web", 1, withImage("mine:1"))), "rebuilt-tag [s_web] [rollback]")
+		r.wantLimitations(r.planShowing("", part("web", 1, withImage("mine:1"))), "rebuilt-tag [s_web] [rollback]")
 	})
 }
 
@@ -398,7 +396,7 @@ func TestAMovedTagLimitsTheRollbackOfTheReleaseThatLeavesIt(t *testing.T) {
 		claim := cluster.ClaimName(cluster.KindImage, "mine:1")
 		r.write(store.Create(&cluster.Image{ID: "first", Names: []string{"mine:1"}}))
 		r.write(store.Create(&cluster.Claim{ID: claim, Owner: "first"}))
-		r.planShowing("", safePart("web", 1, withImage("mine:1")))
+		r.planShowing("", part("web", 1, withImage("mine:1")))
 		r.answerForAll()
 
 		time.Sleep(time.Second)

@@ -20,7 +20,7 @@ var lastingCauses = map[string][]cause{
 	whyHostFolder:  {causeHostFolder},
 	whyOtherSystem: {causeOtherSystem},
 	whyTurnedOff:   {causeCheckpointsOff},
-	whyNoLabel:     {causeOlderBehavior, causeSwarmMode},
+	whyNoLabel:     {causeSwarmMode},
 }
 
 // checkData finds the data that no undo takes back. A failed release that has changed such data also stays.
@@ -31,7 +31,7 @@ func (v *survey) checkData(specs rollout.Specs) {
 		}
 	}
 
-	takesDefaults := newestBehavior(specs).TakesCheckpoints
+	takesDefaults := hasComposeMode(specs)
 	for _, w := range listWrittenVolumes(v.before, v.stack, specs) {
 		v.checkVolume(w, takesDefaults)
 	}
@@ -99,7 +99,7 @@ func (v *survey) checkVolume(w *writtenVolume, takesDefaults bool) {
 		case why == whyTurnedOff:
 			v.add(causeCheckpointsOff, w.name, promises...)
 		case why == whyNoLabel:
-			v.addOlderBehavior(writers[0].Spec.Labels, w.name, undoOfData)
+			v.add(causeSwarmMode, w.name, undoOfData)
 		case !isLabelled && homes.IsTooLargeForDefault(record):
 			v.add(causeLargeVolume, w.name, promises...)
 		}

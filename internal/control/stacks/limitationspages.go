@@ -18,7 +18,7 @@ const uncheckedPagesNote = "Without a health check, a release of %s is live once
 func listUncheckedSites(snap *store.Snapshot, stack string) (names []string) {
 	for _, s := range snap.StackServices(stack) {
 		spec := &s.Spec
-		isPortChecked := cluster.BehaviorOf(spec.Labels).WaitsForPorts && cluster.WaitsForPorts(spec.Labels)
+		isPortChecked := cluster.IsComposeMode(spec.Labels) && cluster.WaitsForPorts(spec.Labels)
 		if !isPortChecked || status.HasHealthCheck(&s.Service) || cluster.IsJob(spec) || isScaledToZero(spec) {
 			continue
 		}

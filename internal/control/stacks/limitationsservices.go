@@ -49,9 +49,8 @@ func (v *survey) checkRequests(s *cluster.Service) {
 	case hasCheck:
 	case !cluster.WaitsForPorts(spec.Labels):
 		v.add(causeUncheckedPort, name, withoutPortCheck...)
-	case !cluster.BehaviorOf(spec.Labels).WaitsForPorts:
-		v.addOlderBehavior(spec.Labels, name, zeroDowntime)
-		v.addOlderBehavior(spec.Labels, name, autoRollback)
+	case !cluster.IsComposeMode(spec.Labels):
+		v.add(causeSwarmMode, name, zeroDowntime, autoRollback)
 	}
 
 	if len(cluster.HostPorts(spec.EndpointSpec)) > 0 {
@@ -174,7 +173,7 @@ func (v *survey) checkGap(s *cluster.Service) {
 	case hasLabel:
 		v.add(causeQueueOff, name, zeroDowntime)
 	default:
-		v.addOlderBehavior(spec.Labels, name, zeroDowntime)
+		v.add(causeSwarmMode, name, zeroDowntime)
 	}
 
 	isDatagramPort := func(p swarm.PortConfig) bool { return cmp.Or(p.Protocol, "tcp") != "tcp" }
@@ -220,14 +219,13 @@ func (v *survey) hasListened(s *cluster.Service) bool {
 // checkRollback finds what keeps a server's failed release from going back, apart from its data's lack of a checkpoint.
 func (v *survey) checkRollback(s *cluster.Service) {
 	spec, name := &s.Spec, s.Spec.Name
-	behavior := cluster.BehaviorOf(spec.Labels)
 	action := cmp.Or(spec.UpdateConfig, &swarm.UpdateConfig{}).FailureAction
 	switch {
 	case cluster.RollsBackByDefault(spec), action == swarm.UpdateFailureActionRollback:
-	case behavior.RollsBackByDefault:
+	case cluster.IsComposeMode(spec.Labels):
 		v.add(causeFailureAction, name, autoRollback)
 	default:
-		v.addOlderBehavior(spec.Labels, name, autoRollback)
+		v.add(causeSwarmMode, name, autoRollback)
 	}
 
 	// It is the running spec to which this release would go back.

@@ -40,7 +40,7 @@ func (v *survey) checkUnixSocket(s *cluster.Service) {
 // hasRunWatched reports whether a task of the service has run whose listeners its node would have reported.
 func (v *survey) hasRunWatched(s *cluster.Service) bool {
 	old, exists := findInStack(v.before, v.stack, s.Spec.Name)
-	if !exists || !cluster.BehaviorOf(old.Spec.Labels).QueuesRequests {
+	if !exists || !cluster.IsComposeMode(old.Spec.Labels) {
 		return false
 	}
 

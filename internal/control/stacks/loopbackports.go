@@ -53,17 +53,14 @@ func describeLoopbackPort(snap *store.Snapshot, stack string, answer cluster.Loo
 	return "the port is only for 127.0.0.1"
 }
 
-// storableLoopbackPorts returns answers without what an older manager would drop.
-func storableLoopbackPorts(snap *store.Snapshot, answers []cluster.LoopbackPort) (stored []cluster.LoopbackPort) {
+// distinctLoopbackPorts returns each of the answers once, in their order.
+func distinctLoopbackPorts(answers []cluster.LoopbackPort) (distinct []cluster.LoopbackPort) {
 	for _, answer := range answers {
-		if !snap.ManagersSupport(cluster.Level8) {
-			answer.Published = 0
-		}
-		if !slices.Contains(stored, answer) {
-			stored = append(stored, answer)
+		if !slices.Contains(distinct, answer) {
+			distinct = append(distinct, answer)
 		}
 	}
-	return stored
+	return distinct
 }
 
 // listAnsweredPorts returns the ports of a spec that an answer is about: the published port, and the same container
@@ -102,7 +99,7 @@ func (s *submission) bindLoopbackPorts(ctx context.Context, snap *store.Snapshot
 		}
 	}
 
-	s.out.OpenDatabases, s.loopbackPorts = offered, storableLoopbackPorts(snap, s.loopbackPorts)
+	s.out.OpenDatabases, s.loopbackPorts = offered, distinctLoopbackPorts(s.loopbackPorts)
 	return nil
 }
 
@@ -205,8 +202,7 @@ func isOnlyOnLoopback(spec *swarm.ServiceSpec, port swarm.PortConfig) bool {
 // findNewlyOpenDatabases returns the ports that a deploy opens, and that could be on 127.0.0.1 instead. A port that is
 // open already, under any service's name, has been asked about, or may have clients.
 func (s *submission) findNewlyOpenDatabases(snap *store.Snapshot) (found []shoalapi.OpenDatabase) {
-	canKeepAnswer := snap.HasLevel(cluster.Level7) || snap.MayTakeLevel(cluster.Level7)
-	if !s.cause.IsDeploy() || !canKeepAnswer {
+	if !s.cause.IsDeploy() {
 		return nil
 	}
 
@@ -216,7 +212,7 @@ func (s *submission) findNewlyOpenDatabases(snap *store.Snapshot) (found []shoal
 	}
 
 	for _, service := range s.Services {
-		if !cluster.BehaviorOf(service.Spec.Labels).IsComposeMode {
+		if !cluster.IsComposeMode(service.Spec.Labels) {
 			continue
 		}
 

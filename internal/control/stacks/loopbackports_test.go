@@ -49,7 +49,7 @@ func TestALoopbackPortLastsThroughLaterDeploys(t *testing.T) {
 	withPublicNodes(t, func(r stackRig) {
 		const closed = "map[shoal.publish.address:127.0.0.1]"
 		postgres := publishingPorts([2]uint32{5432, 5432})
-		first := stackOf(safePart("db", 1, postgres))
+		first := stackOf(part("db", 1, postgres))
 		first.LoopbackPorts = postgresPort
 		out := r.submitAll(first)
 		if len(out.OpenDatabases) > 0 || strings.Contains(fmt.Sprint(out.Warnings), "to anyone") {
@@ -57,21 +57,21 @@ func TestALoopbackPortLastsThroughLaterDeploys(t *testing.T) {
 		}
 		r.wantBindAddresses(closed)
 
-		out = r.submit(safePart("db", 1, postgres))
+		out = r.submit(part("db", 1, postgres))
 		if !out.IsUnchanged || len(out.Losses)+len(out.ChangesByHand) > 0 {
 			r.Errorf("got %+v for the same file, want no change", out)
 		}
 
-		r.submit(safePart("db", 2, postgres))
+		r.submit(part("db", 2, postgres))
 		r.wantBindAddresses(closed)
 		r.rollBackStack()
 		r.wantBindAddresses(closed)
 
 		// The answer is about the database's port, whatever its number, and about no other.
-		r.submit(safePart("db", 1, publishingPorts([2]uint32{15432, 5432}, [2]uint32{9187, 9187})))
+		r.submit(part("db", 1, publishingPorts([2]uint32{15432, 5432}, [2]uint32{9187, 9187})))
 		r.wantBindAddresses("map[shoal.publish.address.15432/tcp:127.0.0.1]")
 
-		opened := stackOf(safePart("db", 1, postgres, labeled(cluster.LabelPublishFrom, "192.0.2.1")))
+		opened := stackOf(part("db", 1, postgres, labeled(cluster.LabelPublishFrom, "192.0.2.1")))
 		opened.Allow = []string{shoalapi.AllowRestrictions}
 		r.submitAll(opened)
 		r.wantBindAddresses("map[]")
@@ -95,7 +95,7 @@ func TestWhichDatabasePortsAreOffered(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPublicNodes(t, func(r stackRig) {
-				out := r.submit(safePart("db", 1, tt.options...))
+				out := r.submit(part("db", 1, tt.options...))
 				if isOffered := len(out.OpenDatabases) > 0; isOffered != tt.isOffered {
 					r.Errorf("got the offers %v, want one: %t", out.OpenDatabases, tt.isOffered)
 				}
@@ -107,7 +107,7 @@ func TestWhichDatabasePortsAreOffered(t *testing.T) {
 				}
 
 				// The port may have clients by now.
-				again := stackOf(safePart("db", 2, tt.options...))
+				again := stackOf(part("db", 2, tt.options...))
 				again.LoopbackPorts = postgresPort
 				_, err := r.stacks.SubmitStack(r.Context(), "s", again)
 				if !strings.Contains(fmt.Sprint(err), "does not open") {

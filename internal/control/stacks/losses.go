@@ -42,10 +42,6 @@ func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.P
 			return refusal("%s is a preview, which the swarm removes by itself: protect its parent instead", name)
 		}
 
-		if err := tx.RequireLevel(cluster.Level6, "protecting a stack"); err != nil {
-			return err
-		}
-
 		stack.IsProtected = p.IsProtected
 		putStack(tx, stack)
 
@@ -101,12 +97,10 @@ func (d draft) checkLosses(
 	// Scripts rely on a rollback to go through, so only protection refuses one.
 	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow}
 	rules.RefusesSevere = !sub.OnlyWarns && sub.cause.IsDeploy()
-	asks := newestBehavior(deployed).AsksAboutLosses || newestBehavior(specs).AsksAboutLosses
+	asks := hasComposeMode(deployed) || hasComposeMode(specs)
 	rules.Asks = asks && before.Preview(sub.stack) == nil
 
-	// Clients of 0.4.0 also plan with placeholders for mounts, but do not say so. They send no inputs.
-	isOlderClient := sub.cause.IsDeploy() && sub.Inputs == nil
-	mayLackMounts := d.m.IsFork() && (sub.IsUnfinished || isOlderClient)
+	mayLackMounts := d.m.IsFork() && sub.IsUnfinished
 	found := append(losses.OmittedFiles(sub.OmittedFiles), losses.MissingFiles(sub.MissingFiles)...)
 	found = append(found, losses.AddedFiles(sub.AddedFiles)...)
 	found = append(found, losses.Compare(losses.Derive(had), losses.Derive(has))...)
@@ -123,10 +117,6 @@ func (d draft) checkLosses(
 		if !loss.IsUnmounted || !mayLackMounts {
 			sub.reportLoss(rules.Judge(loss))
 		}
-	}
-
-	if isOlderClient && sub.Variables == nil && len(before.VariablesForDeploy(sub.stack).Variables) > 0 {
-		sub.reportLoss(rules.Judge(losses.IgnoredVariables()))
 	}
 
 	switch {
@@ -158,14 +148,14 @@ func (s *submission) withoutRemovedVariables(inputs *cluster.Inputs) *cluster.In
 	return kept
 }
 
-// newestBehavior returns the behaviors of a stack with these specs. While a stack accepts a version, they differ.
-func newestBehavior(specs rollout.Specs) (newest cluster.Behavior) {
+// hasComposeMode reports whether a stack with these specs is in the mode "compose".
+func hasComposeMode(specs rollout.Specs) bool {
 	for _, spec := range specs {
-		if b := cluster.BehaviorOf(spec.Labels); b.Version > newest.Version {
-			newest = b
+		if cluster.IsComposeMode(spec.Labels) {
+			return true
 		}
 	}
-	return newest
+	return false
 }
 
 func (s *submission) reportLoss(loss shoalapi.Loss) {
@@ -178,18 +168,10 @@ func (s *submission) reportLoss(loss shoalapi.Loss) {
 
 // recordInputs gives the stack's latest outcome the inputs of its submission. If that has none, those in force stay.
 func (d draft) recordInputs(sub *submission, stack *cluster.Stack, inForce *cluster.Inputs) {
-	if !d.snapshot().ManagersSupport(cluster.Level6) {
-		return
-	}
-
 	next := cmp.Or(sub.Inputs, inForce)
 	if inForce != nil && len(next.Origin.Remotes) == 0 { // an edit in the console does not make it another project
 		next = new(*next)
 		next.Origin = inForce.Origin
-	}
-	if next != nil && !d.snapshot().ManagersSupport(cluster.Level8) {
-		next = new(*next)
-		next.IgnoredFiles, next.UsesDefaultFiles = nil, false
 	}
 	if encoded, _ := json.Marshal(next); len(encoded) > maxInputsSize { // it is plain data
 		sub.warn("the names of the stack's variables exceed %d KB, so the next deploy cannot notice a missing one",

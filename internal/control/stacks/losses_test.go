@@ -31,8 +31,8 @@ func TestInputsOutlastWritersThatHaveNone(t *testing.T) {
 
 		r.wantRefusal(r.Context(), deploy(1, cluster.InputUnset), "no value for PW")
 		got := r.submitAll(deploy(1, cluster.InputFromShell, "h/wiki")).Losses
-		if len(got) != 1 || got[0].Kind != shoalapi.AllowOrigin || got[0].Verdict != shoalapi.LossWarns {
-			r.Errorf("got the losses %+v, want a warning about the origin", got)
+		if len(got) != 1 || got[0].Kind != shoalapi.AllowOrigin || got[0].Verdict != shoalapi.LossAsks {
+			r.Errorf("got the losses %+v, want a question about the origin", got)
 		}
 	})
 }
@@ -79,28 +79,11 @@ func TestAllowedLossPassesLaterStages(t *testing.T) {
 	})
 }
 
-func TestOlderClientCannotResetStoredVariables(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		r.submit(part("web", 1))
-		change := cluster.VariableChange{Set: map[string]string{"SITE": "shop.example.org"}}
-		if _, err := r.stacks.ChangeVariables(r.Context(), "s", false, change); err != nil {
-			r.Fatal(err)
-		}
-
-		fromOlderClient := stackOf(part("web", 2))
-		r.wantRefusal(r.Context(), fromOlderClient, "this client does not read the variables")
-
-		fromOlderClient.Allow = []string{shoalapi.AllowEmptyValues}
-		r.submitAll(fromOlderClient)
-		r.wantHistory("1=superseded 2=live")
-	})
-}
-
 func TestDeletingCheckpointsIsALoss(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		withLabel := func(keep string) shoalapi.Submission {
 			s := cafe(2)
-			s.Services[0] = safePart("db", 1, writingTo("s_data", keep))
+			s.Services[0] = part("db", 1, writingTo("s_data", keep))
 			return s
 		}
 

@@ -119,7 +119,7 @@ func listLaggingEdges(m *control.Manager, version uint64) (hostnames []string) {
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		if n.Status.State == swarm.NodeStateReady && snap.Edge().Spec.RunsOn(n) && m.Applied(n.ID) < version {
+		if n.Status.State == swarm.NodeStateReady && snap.Edge().Spec.Selects(n) && m.Applied(n.ID) < version {
 			hostnames = append(hostnames, n.Description.Hostname)
 		}
 	}
@@ -171,21 +171,14 @@ func putMaintenance(tx *store.Tx, old, next *cluster.Maintenance) error {
 		return nil
 	}
 
-	const feature = "maintenance"
 	switch {
 	case old.IsOn || !next.IsOn: // changing or ending it must work whatever has become of the edge
-		if err := tx.RequireLevel(cluster.Level7, feature); err != nil {
-			return err
-		}
 	case tx.Edge() == nil:
 		return refusal("only the edge can show a maintenance page, and it is off: run 'shoal edge enable'")
 	case len(listRoutes(tx.Snapshot, next.ID)) == 0:
 		return refusal("stack %s has no route, and published ports cannot show a maintenance page:\n"+
 			"give a service the label shoal.http, or run 'shoal compose -p %[1]s stop'", next.ID)
 	default:
-		if err := control.RequireLevelOfEdges(tx, cluster.Level7, feature); err != nil {
-			return err
-		}
 	}
 
 	if _, exists := store.Get[*cluster.Maintenance](tx.Snapshot, next.ID); exists {

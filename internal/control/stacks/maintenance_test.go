@@ -24,7 +24,6 @@ var beginMaintenance = maintenanceRequest{IsOn: true}
 func newEdgeSwarm(t *testing.T) *twoStacks {
 	w := newPolicySwarm(t)
 	sw := cluster.ShallowCopy(w.Replica().Swarm())
-	sw.FounderLevel = cluster.Level // so that an operator may raise the level
 	w.put(store.PutBoth(sw))
 
 	w.put(store.Create(&cluster.Edge{Enabled: true}))

@@ -14,7 +14,7 @@ import (
 // and an old migration must not meet newer tables. An image update has stages in any stack, since nobody watches it.
 func (s *submission) newRollout(author cluster.Author) *cluster.Rollout {
 	isComposeMode := slices.ContainsFunc(s.Services, func(service shoalapi.SubmittedService) bool {
-		return cluster.BehaviorOf(service.Spec.Labels).DeploysInStages
+		return cluster.IsComposeMode(service.Spec.Labels)
 	})
 
 	isImageUpdate := s.cause == transition.ImageUpdate

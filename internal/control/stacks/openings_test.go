@@ -16,9 +16,9 @@ func TestADeployWarnsOfAClosedPathThatComesAfterItsHost(t *testing.T) {
 
 	site := func(host string, ofWeb, ofAdmin []specOption) shoalapi.Submission {
 		return stackOf(
-			safePart("db", 1, labeled("site", host)),
-			safePart("web", 1, append(ofWeb, labeled("shoal.http", "http://"+host+"=80"))...),
-			safePart("admin", 1, append(ofAdmin,
+			part("db", 1, labeled("site", host)),
+			part("web", 1, append(ofWeb, labeled("shoal.http", "http://"+host+"=80"))...),
+			part("admin", 1, append(ofAdmin,
 				labeled("traefik.enable", "true"),
 				labeled("traefik.http.routers.r.rule", "Host(`"+host+"`) && PathPrefix(`/admin`)"),
 				labeled("traefik.http.routers.r.middlewares", "m"),
@@ -68,8 +68,8 @@ func TestAnAutomaticRollbackNamesThePortsThatItOpensAgain(t *testing.T) {
 		"only on loopback": {[]specOption{serving(6379), loopback}, nil, false},
 	} {
 		withStallingTasks(t, name, func(r stackRig) {
-			r.submit(safePart("db", 1, c.before...), safePart("web", 1))
-			r.submit(safePart("db", 1, c.after...), safePart("web", 2, stalling))
+			r.submit(part("db", 1, c.before...), part("web", 1))
+			r.submit(part("db", 1, c.after...), part("web", 2, stalling))
 			r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 
 			if o := r.wantFailure("1=live 2=failed", "s_web"); strings.Contains(o.Reason, sentence) != c.isNamed {
@@ -97,8 +97,8 @@ func TestADeployWarnsBeforehandOfWhatItsRollbackWouldOpen(t *testing.T) {
 		"a site for that port": {[]specOption{serving(80)}, site, 2, ""},
 	} {
 		withStacks(t, func(r stackRig) {
-			r.submitAll(stackOf(safePart("db", 1, c.before...), safePart("web", 1)))
-			out := r.submitAll(stackOf(safePart("db", 1, c.after...), safePart("web", c.webVersion)))
+			r.submitAll(stackOf(part("db", 1, c.before...), part("web", 1)))
+			out := r.submitAll(stackOf(part("db", 1, c.after...), part("web", c.webVersion)))
 
 			_, rest, _ := strings.Cut(fmt.Sprint(out.Warnings), "its rollback opens ")
 			if got, _, _ := strings.Cut(rest, " to everybody"); got != c.opens {

@@ -25,7 +25,7 @@ func databaseWith(key string, options ...specOption) shoalapi.Submission {
 		options = append(options, readingKey)
 	}
 
-	s := stackOf(safePart("db", 1, append([]specOption{mounting("data")}, options...)...))
+	s := stackOf(part("db", 1, append([]specOption{mounting("data")}, options...)...))
 	if key == "generated" {
 		s.GeneratedSecrets = keyOfStack("")
 	} else if key != "" {

@@ -157,7 +157,7 @@ func TestFailedLookupKeepsTheDigest(t *testing.T) {
 }
 
 func TestMistypedTagChangesNoService(t *testing.T) {
-	for _, mode := range []specOption{corrected, readAsSwarm} {
+	for _, mode := range []specOption{readAsSwarm} {
 		withImages(t, func(r stackRig, images *mockImages) {
 			r.submit(resolved("web", 1, mode), part("old", 1, mode))
 
@@ -191,22 +191,16 @@ func TestDeploysThatNeedNoRegistry(t *testing.T) {
 	for name, c := range map[string]struct {
 		next    shoalapi.SubmittedService
 		holders []string
-		level   int
 	}{
-		"only on node a":            {resolved("web", 2), []string{"a"}, cluster.Level},
-		"only on node b":            {resolved("web", 2), []string{"b"}, cluster.Level},
-		"only on node a, no lookup": {part("web", 2), []string{"a"}, cluster.Level},
-		"only on node b, no lookup": {part("web", 2), []string{"b"}, cluster.Level},
-		"zero replicas":             {resolved("web", 2, withReplicas(0)), nil, cluster.Level},
-		"older nodes":               {resolved("web", 2), nil, cluster.Level5},
+		"only on node a":            {resolved("web", 2), []string{"a"}},
+		"only on node b":            {resolved("web", 2), []string{"b"}},
+		"only on node a, no lookup": {part("web", 2), []string{"a"}},
+		"only on node b, no lookup": {part("web", 2), []string{"b"}},
+		"zero replicas":             {resolved("web", 2, withReplicas(0)), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withImages(t, func(r stackRig, images *mockImages) {
 				r.submit(part("web", 1))
-				for _, id := range []string{"a", "b"} {
-					plantest.Change(r.Swarm, id, func(n *cluster.Node) { n.Level = c.level })
-				}
-
 				images.lookupErr, images.pullErr, images.holders = errNoSuchTag, errNoSuchTag, c.holders
 				r.submit(c.next)
 				r.wantHistory("1=superseded 2=live")
@@ -308,14 +302,14 @@ func (r stackRig) wantSlotVolumes(service, want string) {
 func TestVolumesAreReadOnTheNodeAfterARefusedLookup(t *testing.T) {
 	withImages(t, func(r stackRig, images *mockImages) {
 		images.volumes, images.volumesErr, images.holders = []string{"/data"}, errOutage, []string{"a", "b"}
-		r.submit(resolved("db", 1, corrected))
+		r.submit(resolved("db", 1))
 		r.wantSlotVolumes("s_db", "[/data]")
 
-		if out := r.submit(resolved("db", 1, corrected)); !out.IsUnchanged {
+		if out := r.submit(resolved("db", 1)); !out.IsUnchanged {
 			r.Errorf("got %+v, want no change", out)
 		}
 
-		r.submit(resolved("db", 1, corrected, withVariable("A=1")))
+		r.submit(resolved("db", 1, withVariable("A=1")))
 		r.rollBackStack()
 		r.wantSlotVolumes("s_db", "[/data]")
 	})
@@ -323,17 +317,17 @@ func TestVolumesAreReadOnTheNodeAfterARefusedLookup(t *testing.T) {
 
 func TestMissedVolumeIsAddedWithTheNextChange(t *testing.T) {
 	withImages(t, func(r stackRig, images *mockImages) {
-		r.submit(resolved("db", 1, corrected))
+		r.submit(resolved("db", 1))
 		first := r.task("s_db")
 
 		images.volumes, images.holders = []string{"/data"}, []string{first.NodeID}
-		out := r.submit(resolved("db", 1, corrected))
+		out := r.submit(resolved("db", 1))
 		r.wantOneWarning(out.Warnings, "could not read the VOLUME /data of s_db")
 		if !out.IsUnchanged {
 			r.Errorf("got %+v, want no change", out)
 		}
 
-		r.submit(resolved("db", 1, corrected, withVariable("A=1")))
+		r.submit(resolved("db", 1, withVariable("A=1")))
 		r.wantSlotVolumes("s_db", "[/data]")
 		if got := r.task("s_db").NodeID; got != first.NodeID {
 			r.Errorf("s_db runs on %s, want %s, which has the data", got, first.NodeID)

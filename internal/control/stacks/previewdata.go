@@ -107,9 +107,7 @@ func planCopies(snap *store.Snapshot, p *cluster.Preview, now time.Time) ([]*clu
 		}
 	}
 
-	if snap.ManagersSupport(cluster.Level6) {
-		p.Dumps, p.Unlisted = dumps, unlisted
-	}
+	p.Dumps, p.Unlisted = dumps, unlisted
 
 	if len(copies) == 0 && len(dumps) > 0 {
 		return nil, refusal("stack %s has no volume to copy, because %s has a dump hook (%s): "+
@@ -147,9 +145,6 @@ func checkCopyable(snap *store.Snapshot, v *cluster.Volume) error {
 	switch home, _ := snap.Node(v.Home); {
 	case homes.IsLost(snap, v) || v.Moving != nil:
 		return refusal("volume %s is lost or moving, and cannot be copied: see 'shoal volume ls --swarm'", v.Name)
-	case home.FeatureLevel() < cluster.Level5:
-		return refusal("a copy of volume %s needs a newer version of Shoal on %s",
-			v.Name, home.Description.Hostname)
 	case home.DiskFull != 0:
 		return refusal("the disk of %s is too full for a copy of volume %s: make room there",
 			home.Description.Hostname, v.Name)
@@ -178,11 +173,9 @@ func (d draft) awaitCopies(ctx context.Context, p *cluster.Preview) error {
 		}
 	}
 
-	if snap.ManagersSupport(cluster.Level6) { // later changes of the rules do not change what was scrubbed
-		p = cluster.ShallowCopy(p)
-		p.Unscrubbed = listUnscrubbed(snap, p)
-		p.IsDerived = true
-	}
+	p = cluster.ShallowCopy(p)
+	p.Unscrubbed = listUnscrubbed(snap, p)
+	p.IsDerived = true
 
 	d.put(func(tx *store.Tx) {
 		putPreviewState(tx, p, cluster.PreviewScrubbing, "")

@@ -40,7 +40,7 @@ func (d draft) derivePreview(sub *submission) {
 		}
 	}
 
-	if !p.IsDerived && snap.ManagersSupport(cluster.Level6) {
+	if !p.IsDerived {
 		p = cluster.ShallowCopy(p)
 		p.Unscrubbed = listUnscrubbed(snap, p)
 		p.IsDerived = true

@@ -17,7 +17,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
@@ -72,23 +71,13 @@ func (c *Controller) SetPreviewRules(ctx context.Context, parent string, spec cl
 			return err
 		}
 
-		spec = storableRules(tx.Snapshot, spec)
-		if spec.SleepAfter > 0 {
-			if err := tx.RequireLevel(cluster.Level7, "--sleep-after"); err != nil {
-				return err
-			}
-		}
-
 		if old, ok := store.Get[*cluster.PreviewRules](tx.Snapshot, parent); ok {
 			tx.Write(store.PutSpec(&cluster.PreviewRules{ID: parent, Meta: old.Meta, Spec: spec}))
 		} else {
 			tx.Write(store.Create(&cluster.PreviewRules{ID: parent, Spec: spec}))
 		}
 
-		if len(spec.Copy) > 0 {
-			return tx.RequireLevel(cluster.Level6, "--copy")
-		}
-		return tx.RequireLevel(cluster.Level5, "a preview")
+		return nil
 	})
 }
 
@@ -107,7 +96,7 @@ func settleSignIn(tx *store.Tx, parent string, spec *cluster.PreviewSpec) error 
 	case tx.Console() == nil:
 		return refusal("--sign-in needs the team's console: run 'shoal console serve --host NAME' first")
 	}
-	return control.RequireLevelOfEdges(tx, cluster.Level7, "--sign-in")
+	return nil
 }
 
 func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.PreviewSpec) error {
@@ -197,8 +186,6 @@ func DescribePreview(view visible.View, snap *store.Snapshot, p *cluster.Preview
 		Status:  judgePreview(snap, p),
 		EndsAt:  p.UpdatedAt.Add(p.Left),
 		Shared:  snap.PreviewRules(p.Parent).Shared,
-
-		MountsTimeZone: roles.FindNodeThatCreatesTimeZone(snap) == nil,
 	}
 	if allowed := policy.For(snap, p.ID); allowed != nil {
 		out.Egress = allowed.Egress
@@ -300,7 +287,7 @@ func (d draft) openPreview(ctx context.Context, r shoalapi.PreviewRequest, branc
 	}
 
 	rules = cluster.ShallowCopy(rules)
-	rules.Spec = storableRules(snap, fixVolumes(snap, r.Parent, rules.Spec))
+	rules.Spec = fixVolumes(snap, r.Parent, rules.Spec)
 	d.put(func(tx *store.Tx) {
 		tx.Write(store.PutSpec(rules)) // so that of two requests for the last place, one conflicts
 		for _, v := range copies {

@@ -209,7 +209,7 @@ func TestAPreviewRunsOnlyPushedImagesOfItsParent(t *testing.T) {
 func TestNoUnscrubbedNamesakeIsCopied(t *testing.T) {
 	w := newPreviewSwarm(t)
 	for _, name := range []string{"shop_one", "shop_two"} {
-		n := &cluster.Node{Level: cluster.Level5}
+		n := &cluster.Node{Level: cluster.Level}
 		n.ID = name
 		w.put(store.Create(n))
 		w.want(w.deploy(w.root, name, withVolume("shop_data", "")), "")

@@ -73,14 +73,6 @@ func withoutDumps(names []string, volumes map[string]parentVolume) []string {
 	return rest
 }
 
-// storableRules returns the rules without what an older manager would drop.
-func storableRules(snap *store.Snapshot, rules cluster.PreviewSpec) cluster.PreviewSpec {
-	if !snap.ManagersSupport(cluster.Level6) {
-		rules.Volumes = nil
-	}
-	return rules
-}
-
 // checkCopiedVolumes refuses a new --copy or --scrub that would have no effect.
 func checkCopiedVolumes(snap *store.Snapshot, parent string, rules cluster.PreviewSpec) error {
 	old, volumes := snap.PreviewRules(parent), listParentVolumes(snap, parent)

@@ -25,7 +25,7 @@ const (
 // planPreparation returns the first stage of a rollout, or nil if it needs none.
 func (d draft) planPreparation(sub *submission, r *cluster.Rollout) *cluster.Preparation {
 	snap := d.snapshot()
-	if d.m.PullImage == nil || !snap.HasLevel(cluster.Level6) || !sub.needsPreparation(snap, r) {
+	if d.m.PullImage == nil || !sub.needsPreparation(snap, r) {
 		return nil
 	}
 
@@ -129,7 +129,7 @@ func (s *submission) planPulls(snap *store.Snapshot, c *cluster.ServiceChange, n
 }
 
 // choosePullNodes returns the nodes that will probably run a changed service: those that run it now, or else the
-// scheduler's best candidates. It leaves out nodes that are down, or too old to pull on request.
+// scheduler's best candidates. It leaves out nodes that are down.
 func choosePullNodes(snap *store.Snapshot, c *cluster.ServiceChange, now time.Time) (ids []string, areCandidates bool) {
 	next := &cluster.Service{Service: swarm.Service{ID: c.ID, Spec: *c.Spec}}
 	eligible := control.EligibleNodes(snap, c.Spec)
@@ -139,7 +139,7 @@ func choosePullNodes(snap *store.Snapshot, c *cluster.ServiceChange, now time.Ti
 	for _, n := range eligible {
 		// The platforms of the swarm's own images are not in the spec.
 		hasPlatform := !isBuilt || cluster.SupportsPlatform(built.Platforms(), n.Description.Platform)
-		mayPull[n.ID] = hasPlatform && n.FeatureLevel() >= cluster.Level6
+		mayPull[n.ID] = hasPlatform
 	}
 	add := func(id string, limit int) {
 		if mayPull[id] && len(ids) < limit && !slices.Contains(ids, id) {

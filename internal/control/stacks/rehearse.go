@@ -42,9 +42,6 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		ctx = withPruned(ctx, who, r.Changes)
 	}
 
-	if sub.cause.IsDeploy() {
-		keepBehavior(d.snapshot(), sub)
-	}
 	for i := range sub.Services {
 		if old, exists := findInStack(d.snapshot(), sub.stack, sub.Services[i].Spec.Name); exists {
 			postponeAdditions(ctx, d.snapshot(), old, &sub.Services[i])
@@ -56,9 +53,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	var names []string
 	for _, s := range sub.Services {
 		names, logins[s.Spec.Name] = append(names, s.Spec.Name), s.Login
-		if d.snapshot().ManagersSupport(cluster.Level8) {
-			singleFiles[s.Spec.Name] = listMountedTargets(&s.Spec, s.SingleFiles)
-		}
+		singleFiles[s.Spec.Name] = listMountedTargets(&s.Spec, s.SingleFiles)
 	}
 
 	whole := control.StackSpecs(d.snapshot(), sub.stack)
@@ -144,24 +139,6 @@ func listMountedTargets(spec *swarm.ServiceSpec, targets []string) (mounted []st
 	return mounted
 }
 
-// keepBehavior gives the submitted services the stack's [cluster.LabelBehavior]. A client of 0.4.0 does not know that
-// label, and its deploy must not turn automatic rollbacks off.
-func keepBehavior(snap *store.Snapshot, sub *submission) {
-	deployed := snap.StackServices(sub.stack)
-	i := slices.IndexFunc(deployed, func(s *cluster.Service) bool {
-		return cluster.BehaviorOf(s.Spec.Labels).Version == cluster.BehaviorVersion
-	})
-	if i < 0 {
-		return
-	}
-
-	for _, s := range sub.Services {
-		if cluster.BehaviorOf(s.Spec.Labels).Version == cluster.Corrections {
-			s.Spec.Labels[cluster.LabelBehavior] = deployed[i].Spec.Labels[cluster.LabelBehavior]
-		}
-	}
-}
-
 // postponeAdditions gives a submitted service its plain template if old has that one.
 func postponeAdditions(ctx context.Context, snap *store.Snapshot, old *cluster.Service, s *shoalapi.SubmittedService) {
 	if s.Plain == nil || s.Plain.ContainerSpec == nil {
@@ -228,8 +205,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 			// It would bring the reading "compose" back at the next deploy.
 			spec := cluster.CloneSpec(&s.Spec)
 			delete(spec.Labels, cluster.LabelReading)
-			delete(spec.Labels, cluster.LabelCorrections)
-			delete(spec.Labels, cluster.LabelBehavior)
+			delete(spec.Labels, cluster.LabelEarlierRules)
 			sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
 		default:
 			r.Unchanged = append(r.Unchanged, s.Spec.Name)
@@ -320,7 +296,7 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 func hasUsedUpAttempts(snap *store.Snapshot, s *cluster.Service) bool {
 	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
 	hasLimit := restart.MaxAttempts != nil && *restart.MaxAttempts > 0
-	if !hasLimit || !cluster.BehaviorOf(s.Spec.Labels).IsComposeMode {
+	if !hasLimit || !cluster.IsComposeMode(s.Spec.Labels) {
 		return false
 	}
 
@@ -343,7 +319,7 @@ func hasUsedUpAttempts(snap *store.Snapshot, s *cluster.Service) bool {
 func isStoppedServer(snap *store.Snapshot, s *cluster.Service) bool {
 	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
 	endsAtSuccess := restart.Condition == swarm.RestartPolicyConditionOnFailure
-	if !cluster.BehaviorOf(s.Spec.Labels).StartsStoppedServers || !endsAtSuccess {
+	if !cluster.IsComposeMode(s.Spec.Labels) || !endsAtSuccess {
 		return false
 	}
 

@@ -32,7 +32,7 @@ func (c *Controller) removeAndRecord(ctx context.Context, ref string, isPlanned 
 
 	return c.control.RemoveServiceAfter(ctx, ref, func(tx *store.Tx, s *cluster.Service) error {
 		old := tx.StackOf(s)
-		if old == nil || tx.Preview(old.ID) != nil || !tx.ManagersSupport(cluster.Level8) {
+		if old == nil || tx.Preview(old.ID) != nil {
 			return nil
 		}
 

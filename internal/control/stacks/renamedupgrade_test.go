@@ -12,8 +12,8 @@ func TestPrunedServiceDoesNotReturnToUpgradedData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				r.submit(safePart("db", 1, mounting("data")), safePart("web", 1))
-				r.submit(safePart("pg", c.version, mounting("data")), safePart("web", 2, migrating, dependingOn("pg")))
+				r.submit(part("db", 1, mounting("data")), part("web", 1))
+				r.submit(part("pg", c.version, mounting("data")), part("web", 2, migrating, dependingOn("pg")))
 				r.end("s_web.pre-start.1", 1)
 				r.want(c.want)
 			})
@@ -29,9 +29,9 @@ func TestRenameOfASupersededRevisionIsUndone(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				r.submit(safePart("db", 1, mounting("data")), safePart("web", 1))
-				r.submit(safePart("pg", 1, mounting("data")), safePart("web", 2, migrating, dependingOn("pg")))
-				r.submit(safePart("pg", 1, options...), safePart("web", 2, migrating, dependingOn("pg")))
+				r.submit(part("db", 1, mounting("data")), part("web", 1))
+				r.submit(part("pg", 1, mounting("data")), part("web", 2, migrating, dependingOn("pg")))
+				r.submit(part("pg", 1, options...), part("web", 2, migrating, dependingOn("pg")))
 				r.end("s_web.pre-start.1", 1)
 				r.want("s_db.1=1 s_web.1=1")
 			})

@@ -34,6 +34,9 @@ func (c *Controller) RestoreStack(
 	if err := restore.CheckChoice(r); err != nil {
 		return nil, err
 	}
+	if err := c.finishUpgrade(ctx, stack); err != nil {
+		return nil, err
+	}
 
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
@@ -206,15 +209,8 @@ func (s *submission) checkNotRestoring(snap *store.Snapshot) error {
 
 // prepareRestore writes what the specs of a restore need. It does nothing for other submissions.
 func (d draft) prepareRestore(ctx context.Context, sub *submission) error {
-	if !sub.cause.ReplacesData() {
+	if !sub.cause.ReplacesData() || sub.restore.Point.Backups == nil {
 		return nil
-	}
-
-	err := d.m.Update(roles.WithoutPerson(ctx), func(tx *store.Tx) error {
-		return tx.RequireLevel(cluster.Level6, "restoring a stack")
-	})
-	if err != nil || sub.restore.Point.Backups == nil {
-		return err
 	}
 
 	for i, s := range sub.Services {
@@ -257,9 +253,7 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 	}
 
 	stack.Rollout.Healthy = nil // they all restart, and are judged by that
-	if d.snapshot().ManagersSupport(cluster.Level8) {
-		stack.Latest().Restore.Before = sub.restore.Point.Before
-	}
+	stack.Latest().Restore.Before = sub.restore.Point.Before
 	d.pauseUpdates(stack)
 	d.beginMoves(sub)
 	d.put(func(tx *store.Tx) {

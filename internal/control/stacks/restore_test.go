@@ -170,7 +170,7 @@ func TestAnOperatorReplacesNoDataOfAnAdminOnlyService(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
-				vault := safePart("vault", 1, writingTo("s_vault", test.checkpoint))
+				vault := part("vault", 1, writingTo("s_vault", test.checkpoint))
 				vault.Spec.TaskTemplate.ContainerSpec.CapabilityAdd = []string{"CAP_SYS_ADMIN"}
 				for version := 1; version <= 2; version++ {
 					s := cafe(version)

@@ -208,9 +208,8 @@ func (s savedObjects) wasAccepted(v cluster.Variable) bool {
 	return slices.ContainsFunc(s.States, func(state restore.KnownState) bool {
 		record := state.Snap.Variables(s.Stack, false)
 		saved, _ := record.Find(v.VariableID)
-		_, isUnaccepted := control.ListUnaccepted(state.Snap, record).Find(v.VariableID)
-		isKnown := record.KnowsAuthors || !control.HasOperators(state.Snap, s.Stack)
-		return saved.ChangedIn == v.ChangedIn && isKnown && !isUnaccepted
+		_, isUnaccepted := record.Unaccepted.Find(v.VariableID)
+		return saved.ChangedIn == v.ChangedIn && !isUnaccepted
 	})
 }
 
@@ -218,7 +217,7 @@ func (s savedObjects) wasAccepted(v cluster.Variable) bool {
 // restore fails before its swap, [draft.settleVariables] takes the values back.
 func (s savedObjects) restoreVariables(ctx context.Context, d draft, sub *submission) error {
 	old := d.snapshot().Variables(s.Stack, false)
-	record := control.WithAuthors(d.snapshot(), old)
+	record := cluster.ShallowCopy(old)
 
 	record.Secrets = map[string][]byte{}
 	for _, state := range slices.Backward(s.States) {
@@ -250,7 +249,7 @@ func (s savedObjects) restoreVariables(ctx context.Context, d draft, sub *submis
 	record.VariableSet = restored
 	for _, v := range changed {
 		record.Unaccepted = record.Unaccepted.Without(v.VariableID)
-		if record.KnowsAuthors && !s.wasAccepted(v) {
+		if !s.wasAccepted(v) {
 			record.Unaccepted = record.Unaccepted.With(control.OfUnknownRole(v))
 		}
 	}

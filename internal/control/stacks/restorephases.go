@@ -40,7 +40,7 @@ func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *r
 	isFetched, err := judgeFetches(snap, stack)
 	isReady := r.Phase == cluster.PhaseFetching && isFetched && stack.Rollout.Preparation == nil
 	switch {
-	case isReady && snap.ManagersSupport(cluster.Level8) && mayHaveRequests(snap, stack.ID):
+	case isReady && mayHaveRequests(snap, stack.ID):
 		isDraining = true
 	case isReady:
 		next = cluster.PhaseStopping
@@ -60,7 +60,6 @@ func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *r
 	}
 
 	if isReady && !r.IsDraining { // the first tasks are about to stop
-		r.Replaces = describeReplacedData(snap, stack, d.m.Store.Now())
 		r.ServedPorts = listServedPorts(snap, stack.ID)
 		for _, s := range snap.StackServices(stack.ID) {
 			d.editService(s.ID, snap.NoteStop)
@@ -74,10 +73,6 @@ func (d draft) advanceRestore(ctx context.Context, stack *cluster.Stack, view *r
 // listServedPorts returns the value of [cluster.DataRestore.ServedPorts]. Earlier tasks count too, because the restore
 // may go back to a version with other ports.
 func listServedPorts(snap *store.Snapshot, stack string) map[string][]uint16 {
-	if !snap.ManagersSupport(cluster.Level8) {
-		return nil
-	}
-
 	all := map[string][]uint16{}
 	for _, s := range snap.StackServices(stack) {
 		var ports []uint16
@@ -164,11 +159,6 @@ func (d draft) rehearseChanges(ctx context.Context, stack *cluster.Stack) error 
 
 // finishRestore gives the stopped services their specs, and starts them once every node has its data in place.
 func (d draft) finishRestore(ctx context.Context, stack *cluster.Stack, view *rollout.View, room *int) bool {
-	if next := stack.Rollout.Restore.Replaces; next != nil {
-		d.recordReplacedData(stack)
-		stack.Replaced = next
-	}
-
 	hasMoved, trouble := d.makeMoves(ctx, stack, view, view.Moves(), room)
 	if hasMoved {
 		return true

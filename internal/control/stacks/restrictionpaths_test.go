@@ -59,7 +59,7 @@ func (x restriction) web(version int, options ...specOption) shoalapi.SubmittedS
 			s.Labels["traefik.http.services.s.loadbalancer.server.port"] = "80"
 		}
 	}
-	return safePart("web", version, append([]specOption{open}, options...)...)
+	return part("web", version, append([]specOption{open}, options...)...)
 }
 
 func (r stackRig) restrictBeforeAStage(x restriction) {
@@ -71,8 +71,8 @@ func (r stackRig) restrictBeforeAStage(x restriction) {
 }
 
 func (r stackRig) restrictDuringAFailingRevision(x restriction) {
-	r.submit(x.web(1), safePart("api", 1))
-	r.submit(x.web(2), safePart("api", 2, stalling))
+	r.submit(x.web(1), part("api", 1))
+	r.submit(x.web(2), part("api", 2, stalling))
 	r.updateByHand("s_web", x.apply)
 	r.pass()
 	r.failTask("s_api", swarm.TaskStateStarting, cluster.FindingNoProgram)

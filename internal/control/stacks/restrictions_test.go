@@ -152,7 +152,7 @@ var labelsWithoutRestriction = map[string]string{
 	"how an update proceeds": `image.check image.action ready.port ready.timeout queue.timeout
 		canary canary.share canary.promote
 		pre-start post-start pre-stop`,
-	"monitoring and Shoal's own notes": "logs.keep alert keeps takeover reading behavior corrections scrub",
+	"monitoring and Shoal's own notes": "logs.keep alert keeps takeover reading earlier-rules scrub",
 }
 
 func TestEveryLabelIsKnownToRestrictOrNot(t *testing.T) {

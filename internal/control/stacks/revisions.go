@@ -270,7 +270,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 	}
 
 	o := cluster.Outcome{Number: sub.out.Number, ID: sub.out.ID, Origin: shorten(sub.origin)}
-	o.IsForCommand = sub.IsForCommand && snap.ManagersSupport(cluster.Level8)
+	o.IsForCommand = sub.IsForCommand
 	for _, warning := range slices.Concat(sub.Warnings, sub.out.Warnings) {
 		if len(o.Warnings) < maxKeptWarnings {
 			o.Warnings = append(o.Warnings, asOutcomeText(d.snapshot(), stack.ID, warning))

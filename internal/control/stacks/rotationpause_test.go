@@ -61,13 +61,13 @@ func TestOnlyAnAdminResumesGitAfterAKeyRotation(t *testing.T) {
 func TestDeployResumesImageUpdatesAfterAKeyRotation(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		followingTag := func(spec *swarm.ServiceSpec) { spec.Labels[cluster.LabelImageCheck] = "5m" }
-		r.submit(safePart("web", 1, followingTag))
+		r.submit(part("web", 1, followingTag))
 		pauseForKeyRotation(t, r.Store)
 		if got := rollout.DescribeImagePause(r.Store.Snapshot(), "s"); !strings.Contains(got, "keys were replaced") {
 			t.Errorf("got the pause %q, want one for the rotation", got)
 		}
 
-		r.submit(safePart("web", 1, followingTag))
+		r.submit(part("web", 1, followingTag))
 		stack, _ := store.Get[*cluster.Stack](r.Store.Snapshot(), "s")
 		if stack.PausesImageUpdates || stack.PausedByRotation {
 			t.Errorf("got %+v, want no pause after a deploy of the same file", stack)

@@ -88,11 +88,11 @@ func TestServicesOfOneSeededVolumeStayTogether(t *testing.T) {
 			}
 
 			r.uploadFiles()
-			r.submit(safePart("web", 1, seeding(c.volume, 1, c.isReadOnly), action),
-				safePart("worker", 1, seeding("s_files", 1, false)))
+			r.submit(part("web", 1, seeding(c.volume, 1, c.isReadOnly), action),
+				part("worker", 1, seeding("s_files", 1, false)))
 			seed := seeding(c.volume, c.files, c.isReadOnly)
-			r.submit(safePart("web", 2, seed, action, stalling, withCompatibleData(true)),
-				safePart("worker", 2, seeding("s_files", c.files, false), withCompatibleData(!c.hasLogged)))
+			r.submit(part("web", 2, seed, action, stalling, withCompatibleData(true)),
+				part("worker", 2, seeding("s_files", c.files, false), withCompatibleData(!c.hasLogged)))
 			if c.hasLogged {
 				r.reportAs("s_worker", swarm.TaskStateRunning, func(t *cluster.Task) {
 					log := &cluster.Writes{Volumes: []string{"s_files"}, Appended: []string{"s_files"}}
@@ -117,9 +117,9 @@ func TestAServiceThatIsLeftWithAFailedRevisionsFilesIsNamed(t *testing.T) {
 		withStallingTasks(t, name, func(r stackRig) {
 			old, next := seeding("s_files", 1, false), seeding("s_files", 2, false)
 			r.uploadFiles()
-			r.submit(safePart("web", 1, old), safePart("worker", 1, old, dependingOn("web")))
-			r.submit(safePart("web", 2, next, stalling, withCompatibleData(written == nil)),
-				safePart("worker", 2, next, dependingOn("web")))
+			r.submit(part("web", 1, old), part("worker", 1, old, dependingOn("web")))
+			r.submit(part("web", 2, next, stalling, withCompatibleData(written == nil)),
+				part("worker", 2, next, dependingOn("web")))
 			r.crashWith("s_web", cluster.Writes{Volumes: written})
 
 			o := r.wantFailure(historyAfterFailure(written != nil), "the cause")
@@ -207,12 +207,12 @@ func TestAnOldTaskIsNotLeftWithAFailedRevisionsFiles(t *testing.T) {
 	} {
 		withStallingTasks(t, name, func(r stackRig) {
 			r.uploadFiles()
-			r.submit(safePart("web", 1, seeding("s_files", 1, true), startingFirst))
+			r.submit(part("web", 1, seeding("s_files", 1, true), startingFirst))
 			if seed := seeding("s_files", c.files, true); c.hasHook {
-				r.submit(safePart("web", 2, seed, startingFirst, migrating))
+				r.submit(part("web", 2, seed, startingFirst, migrating))
 				r.end("s_web.pre-start.1", 1)
 			} else {
-				r.submit(safePart("web", 2, seed, startingFirst, stalling))
+				r.submit(part("web", 2, seed, startingFirst, stalling))
 				r.crashWith("s_web", cluster.Writes{})
 			}
 
@@ -229,8 +229,8 @@ func TestARollbackNamesTheSeededVolumesThatItChanges(t *testing.T) {
 	for name, files := range map[string]int{"the same files": 1, "other files": 2} {
 		withStallingTasks(t, name, func(r stackRig) {
 			r.uploadFiles()
-			r.submit(safePart("web", 1, seeding("s_files", 1, false)))
-			r.submit(safePart("web", 2, seeding("s_files", files, false)))
+			r.submit(part("web", 1, seeding("s_files", 1, false)))
+			r.submit(part("web", 2, seeding("s_files", files, false)))
 
 			out, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{})
 			if err != nil {

@@ -25,7 +25,7 @@ func (s *submission) noteSetupJobs(snap *store.Snapshot, r *cluster.Rollout, wri
 
 	for _, job := range snap.StackServices(s.stack) {
 		_, stays := written[job.Spec.Name]
-		isCandidate := stays && cluster.BehaviorOf(job.Spec.Labels).IsComposeMode && !isScaledToZero(&job.Spec)
+		isCandidate := stays && cluster.IsComposeMode(job.Spec.Labels) && !isScaledToZero(&job.Spec)
 		if !isCandidate || runsAgain(job, changes[job.Spec.Name]) || !hasFinishedItsWork(snap, job) {
 			continue
 		}

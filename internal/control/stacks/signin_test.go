@@ -1,15 +1,10 @@
 package stacks_test
 
 import (
-	"fmt"
-	"strings"
 	"testing"
-	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/visible"
 )
 
 var signInLabel = label(cluster.LabelSignIn, "true")
@@ -39,37 +34,6 @@ func TestSignInIsRefusedWhereItKeepsNobodyOut(t *testing.T) {
 
 	w.put(store.Delete(w.Replica().Edge()))
 	refuse("shoal edge enable", site, signInLabel)
-}
-
-func TestAnOlderEdgeGetsNeitherSignInNorMaintenance(t *testing.T) {
-	w := newEdgeSwarm(t)
-	w.serveConsole()
-	site := label("shoal.http", "shop.test")
-	requests := []func() error{
-		func() error { return w.deploy(w.root, "shop_web", site, signInLabel) },
-		func() error { return errorOf(w.SetStackMaintenance(w.root, "shop", beginMaintenance)) },
-		func() error { return w.setPreviewSignIn(new(true)) },
-	}
-
-	w.moveEdge("node.hostname==w1")
-	for _, request := range requests {
-		w.wantUnchanged(request, "needs a newer version of Shoal on every node with the edge: upgrade w1")
-	}
-
-	w.moveEdge("node.role==manager")
-	for _, request := range requests {
-		w.want(request(), "")
-	}
-
-	// An older edge that comes later serves nothing there. That must not keep anybody from deploying, or ending it.
-	w.moveEdge("node.hostname==w1")
-	routes := control.DescribeEdge(visible.To(w.root), w.Replica(), time.Now()).Routes
-	if want := "responds with 503 on w1: upgrade Shoal there"; !strings.Contains(fmt.Sprint(routes), want) {
-		t.Errorf("got the routes %v, want %q", routes, want)
-	}
-
-	w.want(w.deploy(w.root, "shop_web", site, signInLabel, label("release", "2")), "")
-	w.want(errorOf(w.SetStackMaintenance(w.root, "shop", maintenanceRequest{})), "")
 }
 
 func TestOlderClientKeepsThePreviewsSignIn(t *testing.T) {

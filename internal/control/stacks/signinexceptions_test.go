@@ -30,9 +30,6 @@ func TestExceptionsToTheSignInAreValidated(t *testing.T) {
 	w.want(w.deploy(w.anna, "shop_admin", site, label(cluster.LabelSignIn, "false"), openHook), "")
 	w.want(w.deploy(w.anna, "shop_admin", site, signInLabel, openHook,
 		label(cluster.LabelSignInOrigins, "https://blog.test")), "")
-	if got := w.Replica().Swarm().FeatureLevel(); got < cluster.Level8 {
-		t.Errorf("the swarm has level %d, at which an older manager could take over", got)
-	}
 }
 
 func TestOpenPathsThatStayClosedGetAWarning(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 )
 
 // addSlotVolumes gives the services of a deploy their slot volumes. Their tasks then wait for the data's node, so a
-// stack without the corrections is only told. declared has an element for each service.
+// stack in the mode "swarm" is only told. declared has an element for each service.
 func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 	var missed, unfollowed, shields []string
 	for i := range s.Services {
@@ -35,7 +35,7 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 			}
 		}
 
-		if cluster.BehaviorOf(spec.Labels).FindsImageVolumes {
+		if cluster.IsComposeMode(spec.Labels) {
 			if len(declared[i].Missed) > 0 {
 				// The plain template stays in force while nothing else changes, so an unchanged file restarts nothing.
 				plain := cluster.CloneSpec(spec).TaskTemplate
@@ -71,7 +71,7 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 	}
 	if len(unfollowed) > 0 {
 		s.warn("the data in %s is left behind when a task moves or starts beside the old one: "+
-			"--accept-corrections=%s makes tasks stay with it", text.ListSome(unfollowed, 5), cluster.Corrections)
+			"--mode compose makes tasks stay with it", text.ListSome(unfollowed, 5))
 	}
 }
 
@@ -105,7 +105,7 @@ func (s *submission) warnOfNestedVolumes(spec *swarm.ServiceSpec, ofImage []stri
 func (s *submission) warnOfMovedVolumes(olds []*cluster.Service, declared []control.ImageVolumes) {
 	for i, old := range olds {
 		// Only then do the old mounts show what the old image has declared.
-		if old == nil || !cluster.BehaviorOf(old.Spec.Labels).FindsImageVolumes || !cluster.WantsSlotVolumes(&old.Spec) {
+		if old == nil || !cluster.IsComposeMode(old.Spec.Labels) || !cluster.WantsSlotVolumes(&old.Spec) {
 			continue
 		}
 
@@ -141,8 +141,8 @@ func (s *submission) warnOfTransientVolumes(declared []control.ImageVolumes) {
 
 	if len(places) > 0 {
 		s.warn("the data in the VOLUME %s is lost whenever its task is replaced: to keep the data, deploy once with "+
-			"'shoal deploy -p %s --reading compose --accept-corrections=%s'; for a cache, set %s=%s under deploy.labels",
-			text.ListSome(places, 5), s.stack, cluster.BehaviorVersion, cluster.LabelData, cluster.DataAny)
+			"'shoal deploy -p %s --mode compose'; for a cache, set %s=%s under deploy.labels",
+			text.ListSome(places, 5), s.stack, cluster.LabelData, cluster.DataAny)
 	}
 }
 

@@ -2,7 +2,6 @@ package stacks_test
 
 import (
 	"context"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -13,9 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 // volumeRegistry gives the images from v:100 to v:109 the VOLUME /var/db.
@@ -28,8 +25,6 @@ func (volumeRegistry) DeclaredVolumes(_ context.Context, image string, _ *regist
 	return nil, nil
 }
 
-func corrected(s *swarm.ServiceSpec) { s.Labels[cluster.LabelCorrections] = cluster.Corrections }
-
 func TestWhoGetsSlotVolumes(t *testing.T) {
 	const ofImage = "s_db.{{.Task.Slot}}.var.db"
 	with := func(m mount.Mount) specOption {
@@ -40,7 +35,7 @@ func TestWhoGetsSlotVolumes(t *testing.T) {
 		option specOption
 		want   []string
 	}{
-		"an image's":    {corrected, []string{ofImage}},
+		"an image's":    {func(*swarm.ServiceSpec) {}, []string{ofImage}},
 		"anonymous":     {mounting(""), []string{"s_db.{{.Task.Slot}}.d", ofImage}},
 		"replaced":      {with(mount.Mount{Type: mount.TypeTmpfs, Target: "/var/db"}), []string{""}},
 		"with canaries": {tried, []string{ofImage}},
@@ -49,7 +44,7 @@ func TestWhoGetsSlotVolumes(t *testing.T) {
 		"as in Swarm":   {readAsSwarm, nil},
 	} {
 		withStacks(t, func(r stackRig) {
-			r.submit(part("db", 100, corrected, c.option))
+			r.submit(part("db", 100, c.option))
 
 			var got []string
 			for _, m := range r.service("s_db").Spec.TaskTemplate.ContainerSpec.Mounts {
@@ -66,7 +61,7 @@ func TestAVolumeOfTheImageInsideANamedVolumeGetsAWarning(t *testing.T) {
 	const warning = "the image of s_db has the VOLUME /var/db, so the data there is not in the volume data"
 	for targets, want := range map[string]bool{"/var/": true, "/var/db": false, "/var/d": false, "/var /var/db/": false} {
 		withStacks(t, func(r stackRig) {
-			out := r.submit(part("db", 100, corrected, func(s *swarm.ServiceSpec) {
+			out := r.submit(part("db", 100, func(s *swarm.ServiceSpec) {
 				c := s.TaskTemplate.ContainerSpec
 				for i, target := range strings.Fields(targets) {
 					c.Mounts = append(c.Mounts, mount.Mount{Type: mount.TypeVolume, Source: "data"[i:], Target: target})
@@ -88,8 +83,8 @@ func TestAVolumeOfTheImageThatMovesAboveANamedVolumeGetsAWarning(t *testing.T) {
 
 	for first, want := range map[int]bool{1: true, 100: false} { // 100 has that VOLUME already
 		withStacks(t, func(r stackRig) {
-			r.submit(part("db", first, corrected, inside))
-			out := r.submit(part("db", 101, corrected, inside))
+			r.submit(part("db", first, inside))
+			out := r.submit(part("db", 101, inside))
 			if got := strings.Join(out.Warnings, "\n"); strings.Contains(got, warning) != want {
 				r.Errorf("after version %d: got %q, want a warning: %v", first, got, want)
 			}
@@ -97,39 +92,31 @@ func TestAVolumeOfTheImageThatMovesAboveANamedVolumeGetsAWarning(t *testing.T) {
 	}
 }
 
-func TestOlderStackKeepsItsTasksAndTheirNode(t *testing.T) {
+// No spec of 0.3 names the VOLUME of an image, so only the task's node has that data.
+func TestAnEarlierStackKeepsItsTasksOnTheirNode(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		withAddition := func(version int, options ...specOption) shoalapi.SubmittedService {
-			s := part("db", version, append(options, withVariable("ADDED=1"))...)
-			s.Plain = new(part("db", version).Spec.TaskTemplate)
-			return s
-		}
-
-		r.submit(part("db", 100))
+		earlier := labeled(cluster.LabelEarlierRules, "true")
+		r.submit(part("db", 1, earlier))
 		first := r.task("s_db")
-		out := r.submit(withAddition(100))
-		if !out.IsUnchanged || !strings.Contains(fmt.Sprint(out.Warnings), "/var/db of s_db is left behind") {
-			r.Errorf("got %+v, want no change, and a warning", out)
-		}
 
-		r.submit(withAddition(101))
-		if next := r.task("s_db"); next.NodeID != first.NodeID || !next.KeepsData || next.Spec.ContainerSpec.Env == nil {
-			r.Errorf("got %+v, want a task on %s that keeps its data and has the addition", next, first.NodeID)
+		r.Node("empty") // which would otherwise be as good
+		for version := 2; version <= 6; version++ {
+			r.submit(part("db", version, earlier))
+			if next := r.task("s_db"); next.NodeID != first.NodeID || !next.KeepsData {
+				r.Fatalf("got %+v, want a task on %s that keeps its data", next, first.NodeID)
+			}
 		}
-
-		plantest.Change(r.Swarm, first.NodeID, func(n *cluster.Node) { n.Level = cluster.Level4 })
-		r.wantRefusal(r.Context(), stackOf(part("db", 101, corrected)), "would lose the data in /var/db")
 	})
 }
 
 func TestSlotVolumeIsNotLeftBehind(t *testing.T) {
 	withStacks(t, func(r stackRig) {
-		r.submit(part("db", 1, corrected, mounting("")))
-		r.wantRefusal(r.Context(), stackOf(part("db", 1, corrected, mounting("named"))), "`name: s_db.1.d`")
-		r.wantRefusal(r.Context(), stackOf(part("pg", 1, corrected, mounting(""))), "`name: s_db.1.d`")
+		r.submit(part("db", 1, mounting("")))
+		r.wantRefusal(r.Context(), stackOf(part("db", 1, mounting("named"))), "`name: s_db.1.d`")
+		r.wantRefusal(r.Context(), stackOf(part("pg", 1, mounting(""))), "`name: s_db.1.d`")
 
 		home := r.task("s_db").NodeID
-		r.submit(part("pg", 1, corrected, mounting("s_db.1.d")))
+		r.submit(part("pg", 1, mounting("s_db.1.d")))
 		if got := r.task("s_pg").NodeID; got != home {
 			r.Errorf("s_pg runs on %s, want %s, which has the data", got, home)
 		}
@@ -142,7 +129,7 @@ func TestDeployStartsAStoppedServerButNoSeed(t *testing.T) {
 			s.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionOnFailure}
 		}
 		seeding := func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Args = []string{"seed"} }
-		deploy := func() { r.submit(part("db", 1, corrected, byDefault), part("seed", 1, corrected, byDefault, seeding)) }
+		deploy := func() { r.submit(part("db", 1, byDefault), part("seed", 1, byDefault, seeding)) }
 
 		deploy()
 		r.end("s_db", 0)

@@ -26,6 +26,10 @@ func (c *Controller) RollBackStack(
 	stack string,
 	r shoalapi.Rollback,
 ) (*shoalapi.Submitted, error) {
+	if err := c.finishUpgrade(ctx, stack); err != nil {
+		return nil, err
+	}
+
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ type unvisitedCrash struct {
 // release deploys two versions of a service with two volumes, and lets the node answer until the second has failed.
 func (c unvisitedCrash) release(r stackRig) {
 	volumes := []specOption{writingTo(c.logsSource, ""), writingTo("s_uploads", "")}
-	r.submit(safePart("web", 1, volumes...))
+	r.submit(part("web", 1, volumes...))
 	r.answerForAll()
 	if c.oldListens {
 		r.reportAs("s_web", swarm.TaskStateRunning, func(t *cluster.Task) {
@@ -39,7 +39,7 @@ func (c unvisitedCrash) release(r stackRig) {
 		})
 	}
 
-	r.submit(safePart("web", 2, append(volumes, stalling)...))
+	r.submit(part("web", 2, append(volumes, stalling)...))
 	plantest.Change(r.Swarm, "s", func(s *cluster.Stack) { s.IsProtected = c.isProtected })
 	r.answerForAll()
 

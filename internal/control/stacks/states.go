@@ -1,11 +1,9 @@
 package stacks
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -17,7 +15,6 @@ import (
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/status"
-	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // maxStatesSize bounds the bytes of the states in a stack's record, which every move of a rollout writes.
@@ -31,7 +28,7 @@ func recordState(snap *store.Snapshot, stack *cluster.Stack) (id string) {
 // recordStateOf is like [recordState], for the differences from any revision.
 func recordStateOf(snap *store.Snapshot, stack *cluster.Stack, revisionID string) (id string) {
 	config, exists := store.Get[*cluster.Config](snap, revisionID)
-	if !exists || !snap.HasLevel(cluster.Level7) {
+	if !exists {
 		return ""
 	}
 
@@ -124,80 +121,17 @@ func (d draft) recordSetAside(stack *cluster.Stack) {
 	}
 }
 
-// recordReplacedData copies what [cluster.Stack.Replaced] says to the volumes, if a manager of version 0.6.0 has left
-// them without that record. The field has room for only one restore.
-func (d draft) recordReplacedData(stack *cluster.Stack) {
-	if !d.snapshot().ManagersSupport(cluster.Level8) {
-		return
-	}
-
-	for v := range store.List[*cluster.Volume](d.snapshot()) {
-		for i, f := range v.Former {
-			if data, ok := restore.FindReplacedRecord(stack, v.ID, f); ok && f.SetAside.Cause == "" {
-				d.editVolume(v.ID, func(v *cluster.Volume) { v.Former[i].SetAside = data })
-			}
-		}
-	}
-}
-
-// describeReplacedData returns what the stack's restore is about to set aside, for managers of version 0.6.0. It adds
-// what runs now to the stack's states. It returns nil once the swarm has no way back to that version.
-func describeReplacedData(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *cluster.ReplacedData {
-	live := stack.LastServed()
-	if live.ID == "" || !snap.HasLevel(cluster.Level7) || snap.HasLevel(cluster.Level8) {
-		return nil
-	}
-
-	replaced := &cluster.ReplacedData{Revision: live.Number, RevisionID: live.ID, At: now}
-	for _, swap := range stack.Rollout.Restore.Volumes {
-		v, _ := store.Get[*cluster.Volume](snap, swap.ID) // judgeFetches has found it
-		if homes.IsLost(snap, v) {
-			continue
-		}
-
-		replaced.Volumes = append(replaced.Volumes, cluster.ReplacedVolume{
-			ID:       v.ID,
-			Node:     v.Home,
-			Epoch:    v.Epoch,
-			DataMark: cmp.Or(snap.DataMarkOf(v), cluster.DataMark{At: now}),
-		})
-	}
-
-	replaced.State = recordState(snap, stack)
-	return replaced
-}
-
 // pruneStates drops what no restore point of the stack needs any more, so that its images and secrets can go.
 func pruneStates(snap *store.Snapshot, stack *cluster.Stack) {
-	if stack.Replaced != nil && !isStillSetAside(snap, stack.Replaced) {
-		stack.Replaced = nil
-	}
 	if len(stack.States) == 0 {
 		return
 	}
 
 	_, isNeeded := restore.ListNeeds(snap, stack)
-	if stack.Replaced != nil {
-		isNeeded[stack.Replaced.State] = true
-	}
-	if active := stack.ActiveRestore(); active != nil && active.Replaces != nil {
-		isNeeded[active.Replaces.State] = true
-	}
-
 	stack.States = slices.DeleteFunc(stack.States, func(state cluster.StackState) bool { return !isNeeded[state.ID] })
 	if len(stack.States) == 0 {
 		stack.States = nil
 	}
-}
-
-// isStillSetAside reports whether a node still has the data of one of the replaced volumes.
-func isStillSetAside(snap *store.Snapshot, replaced *cluster.ReplacedData) bool {
-	return slices.ContainsFunc(replaced.Volumes, func(r cluster.ReplacedVolume) bool {
-		v, exists := store.Get[*cluster.Volume](snap, r.ID)
-		return exists && slices.ContainsFunc(v.Former, func(f cluster.FormerHome) bool {
-			return f.Node == r.Node && f.Epoch == r.Epoch && homes.KeepsOldData(v, f)
-		})
-	})
 }
 
 // interpreter implements [restore.Interpreter].

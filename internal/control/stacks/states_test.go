@@ -148,8 +148,8 @@ func TestGoingBackDoesNotSkipAReleaseWithoutACheckpoint(t *testing.T) {
 
 // plainCafe is a cafe without labels on its volume.
 func plainCafe(version int, dbOptions ...specOption) shoalapi.Submission {
-	db := safePart("db", 1, append(dbOptions, writingTo("s_data", ""))...)
-	return stackOf(db, safePart("web", version, migrating, dependingOn("db")))
+	db := part("db", 1, append(dbOptions, writingTo("s_data", ""))...)
+	return stackOf(db, part("web", version, migrating, dependingOn("db")))
 }
 
 func TestDefaultCheckpointLastsADay(t *testing.T) {

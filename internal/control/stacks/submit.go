@@ -99,6 +99,10 @@ func (c *Controller) SubmitStack(
 	stack string,
 	r shoalapi.Submission,
 ) (*shoalapi.Submitted, error) {
+	if err := c.finishUpgrade(ctx, stack); err != nil {
+		return nil, err
+	}
+
 	who, _ := roles.PersonFrom(ctx)
 	sub := &submission{
 		Submission: r,
@@ -173,9 +177,6 @@ func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
 	if err := roles.Require(ctx, roles.Deploy, s.stack); err != nil {
 		return err
 	}
-	if !takesSubmissions(snap) {
-		return refusal("the swarm takes a stack as a whole only after its upgrade: run 'shoal swarm finish-upgrade'")
-	}
 	if n := len(s.Services) + len(s.Networks) + len(s.Secrets) + len(s.Configs); n > control.MaxStackRecords {
 		return invalidArgument("stack %s has %d services, networks, secrets and configs, and a deploy may have %d: "+
 			"split it", s.stack, n, control.MaxStackRecords)
@@ -217,10 +218,6 @@ func (s *submission) checkRestrictingLabels(snap *store.Snapshot, spec *swarm.Se
 	return cluster.CheckRestrictingLabels(spec, old)
 }
 
-func takesSubmissions(snap *store.Snapshot) bool {
-	return snap.HasLevel(cluster.Level5) || snap.MayTakeLevel(cluster.Level5)
-}
-
 // reconstructSubmitted finds the revision of a request that was applied: a new one, or the one that it has repeated.
 func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*shoalapi.Submitted, error) {
 	for _, o := range slices.Backward(loadStack(snap, sub.stack).Outcomes) {
@@ -247,14 +244,6 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return err
 	}
 
-	if !d.m.IsFork() {
-		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level5) })
-		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level6) })
-		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level7) })
-		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level8) })
-	}
-
-	d.settleAuthors(sub.stack)
 	sub.whyMigrate = sub.findReasonToMigrate(before)
 	d.derivePreview(sub)
 	if err := d.prepareRestore(ctx, sub); err != nil {
@@ -435,11 +424,7 @@ func (d draft) begin(
 		})
 	})
 
-	// Older managers cannot store the mark, so a new checkpoint would hide the one from before the failure.
-	last := stack.FindOutcome(lastNumber)
-	if d.markFailedDeploy(stack.Rollout, last) && !d.snapshot().ManagersSupport(cluster.Level7) && len(last.Stayed) > 0 {
-		r.Checkpoint = nil
-	}
+	d.markFailedDeploy(stack.Rollout, stack.FindOutcome(lastNumber))
 	if sub.noCheckpoint != "" {
 		d.noteNoCheckpoint(stack, sub.noCheckpoint)
 	}
@@ -455,7 +440,7 @@ func (d draft) begin(
 	o.State, o.Reason, o.Service, o.WentBack = cluster.RevisionRolling, "", "", false
 	o.Migrated, o.KeptRestrictions, o.SetAside, o.OtherWriters = nil, nil, nil, nil
 	o.KeptCode, o.Pruned = sub.carried.code, sub.carried.pruned
-	r.FollowsUnsafeAttempt = !isNew && !o.WasLive && !o.LeftDataAlone && d.snapshot().ManagersSupport(cluster.Level8)
+	r.FollowsUnsafeAttempt = !isNew && !o.WasLive && !o.LeftDataAlone
 	o.LeftFiles, o.HostFolders, o.HasOnlyAppended, o.LeftDataAlone = nil, nil, false, false
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)

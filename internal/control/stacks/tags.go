@@ -41,7 +41,7 @@ func (c *Controller) FollowTags(ctx context.Context, found []tagcheck.Finding) e
 	}
 
 	asChecker := roles.WithPerson(ctx, tagChecker)
-	if _, stack := found[0].Service.Subject(); stack != "" && takesSubmissions(snap) {
+	if _, stack := found[0].Service.Subject(); stack != "" {
 		err = c.submitTags(asChecker, snap, stack, found)
 	} else {
 		err = c.updateToTags(asChecker, found)
@@ -158,8 +158,21 @@ func (c *Controller) submitTags(
 	}
 
 	isPaused := rollout.DescribeImagePause(snap, stack) != ""
-	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() || isPaused {
+	awaitsManagers := len(snap.OldManagers(cluster.Level)) > 0
+	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() || isPaused || awaitsManagers {
 		return nil
+	}
+
+	if !snap.UpgradeIsFinished() { // the specs must be made from the migrated records
+		if err := c.finishUpgrade(ctx, stack); err != nil {
+			return err
+		}
+
+		migrated, err := c.control.Snapshot(ctx)
+		if err != nil {
+			return err
+		}
+		return c.submitTags(ctx, migrated, stack, found)
 	}
 
 	_, err := c.submit(ctx, sub)

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -117,7 +118,7 @@ func TestGoingBackSkipsNoStep(t *testing.T) {
 	for want, change := range map[string]func(stackRig){
 		"revision 3 of stack s failed, but left the volumes alone": func(r stackRig) { r.failCafe(3, true) },
 		"no checkpoint from before revision 3.\nA deploy takes one only": func(r stackRig) {
-			r.submit(append(cafe(2).Services[:1], safePart("web", 2, migrating, dependingOn("db"), withReplicas(2)))...)
+			r.submit(append(cafe(2).Services[:1], part("web", 2, migrating, dependingOn("db"), withReplicas(2)))...)
 		},
 		"no checkpoint from before revision 3.\nIt is a rollback to 1": func(r stackRig) {
 			if _, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{}); err != nil {
@@ -194,8 +195,8 @@ func TestTimelineHasAllVersionsOfTheData(t *testing.T) {
 	}, writingTo("s_log", "1h"))
 }
 
-// forgetLevel8 leaves the records as version 0.6.0 would have written them.
-func (r stackRig) forgetLevel8() {
+// migrateFrom06 gives the records the form of version 0.6.0, and migrates them.
+func (r stackRig) migrateFrom06() {
 	v := r.volumeNamed("s_data")
 	last := v.Former[len(v.Former)-1]
 	plantest.Change(r.Swarm, "s", func(s *cluster.Stack) {
@@ -214,6 +215,11 @@ func (r stackRig) forgetLevel8() {
 			v.Former[i].SetAside = cluster.SetAsideData{}
 		}
 	})
+
+	r.beginUpgrade()
+	if err := migrate.Open(r.Context(), r.Store); err != nil {
+		r.Fatal(err)
+	}
 }
 
 func TestDataThatAnEarlierVersionSetAsideComesBack(t *testing.T) {
@@ -222,7 +228,7 @@ func TestDataThatAnEarlierVersionSetAsideComesBack(t *testing.T) {
 		r.releaseCafe(cafe(4), 0)
 		r.restoreFully(shoalapi.StackRestore{})
 		r.restoreFully(shoalapi.StackRestore{})
-		r.forgetLevel8()
+		r.migrateFrom06()
 
 		r.findEntry("data of revision 5, set aside by a restore")
 		r.wantMention(r.goBack(r.Context(), shoalapi.StackRestore{OnlyPlans: true}).Notes, "This undoes revision 2.")
@@ -243,9 +249,9 @@ func TestWhatAnEarlierVersionReplacedOutlastsTheNextRestore(t *testing.T) {
 	afterBadRelease(t, func(r stackRig) {
 		r.failCafe(3, false)
 		r.restoreFully(shoalapi.StackRestore{To: 1})
-		r.forgetLevel8()
+		r.migrateFrom06()
 		plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) {
-			s.Level, s.FounderLevel = cluster.Level7, cluster.Level7
+			s.Level = cluster.Level
 		})
 
 		r.restoreFully(shoalapi.StackRestore{To: 1})

@@ -43,7 +43,7 @@ func newTwoStacks(t *testing.T) *twoStacks {
 	w.Controller = stacks.New(w.Control)
 
 	sw := *w.store.Snapshot().Swarm()
-	sw.Level = cluster.Level3
+	sw.Level = cluster.Level
 	sw.Spec.Labels = map[string]string{cluster.LabelAllowPrivileged: "true"}
 	w.put(store.PutBoth(&sw))
 
@@ -106,14 +106,6 @@ func (w *twoStacks) deploy(ctx context.Context, name string, settings ...string)
 	return errorOf(w.Control.CreateService(ctx, s, control.UpdateOptions{}))
 }
 
-func (w *twoStacks) finishUpgrade() {
-	node, _ := store.Get[*cluster.Node](w.store.Snapshot(), "node1id")
-	node, sw := cluster.ShallowCopy(node), cluster.ShallowCopy(w.store.Snapshot().Swarm())
-	node.Level, sw.Level = cluster.Level, cluster.Level4
-	w.put(store.PutBoth(node))
-	w.put(store.PutBoth(sw))
-}
-
 func onTask(fields string) string { return `"TaskTemplate":{` + fields + `}` }
 
 func onContainer(fields string) string { return onTask(`"ContainerSpec":{` + fields + `}`) }
@@ -162,9 +154,8 @@ func scaledTo(n int) string { return fmt.Sprintf(`"Mode":{"Replicated":{"Replica
 // newPolicySwarm adds the workers w1 and w2, of which w2 has an older version.
 func newPolicySwarm(t *testing.T) *twoStacks {
 	w := newTwoStacks(t)
-	w.finishUpgrade()
 
-	for name, level := range map[string]int{"w1": cluster.Level5, "w2": cluster.Level4} {
+	for name, level := range map[string]int{"w1": cluster.Level, "w2": cluster.Level} {
 		n := &cluster.Node{Level: level}
 		n.ID, n.Description.Hostname = name, name
 		n.Description.Platform = swarm.Platform{OS: "linux", Architecture: "x86_64"}

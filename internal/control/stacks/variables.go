@@ -42,7 +42,7 @@ func (c *Controller) Variables(
 	}
 
 	out := &shoalapi.Variables{VariableSet: record.Clone().(*cluster.Variables).VariableSet}
-	out.SupportsTemplates, out.AwaitsAcceptance = supportsTemplates(snap), listAwaited(snap, record)
+	out.AwaitsAcceptance = listAwaited(record)
 	if inputs := control.ListVariableInputs(snap, record); len(inputs) > 0 && actsAsAdmin(ctx) {
 		out.Acceptance = inputs.Fingerprint()
 	}
@@ -159,7 +159,7 @@ func (d draft) changeVariables(ctx context.Context, old *cluster.Variables, chan
 	set.Number = cmp.Or(set.Number, snap.Index())
 
 	who, _ := roles.PersonFrom(ctx)
-	record := control.WithAuthors(snap, old)
+	record := cluster.ShallowCopy(old)
 	changed, err := set.Apply(record.Unaccepted.SkipRemoved(change), who.Name, d.m.Store.Now())
 	if err != nil {
 		return err
@@ -198,10 +198,6 @@ func (d draft) writeVariables(ctx context.Context, record *cluster.Variables) er
 	snap := d.snapshot()
 	_, exists := store.Get[*cluster.Variables](snap, record.Key())
 	switch preview := snap.Preview(record.Stack); {
-	case !snap.HasLevel(cluster.Level6) && !snap.MayTakeLevel(cluster.Level6):
-		return refusal("the swarm stores variables only after its upgrade: run 'shoal swarm finish-upgrade'")
-	case record.HasTemplates() && !supportsTemplates(snap):
-		return refusal("the swarm stores references only after its upgrade: run 'shoal swarm finish-upgrade'")
 	case !validStackName.MatchString(record.Stack):
 		return invalidArgument("invalid stack name %.70q: use up to 61 of a-z, 0-9, _ and -", record.Stack)
 	case preview != nil:
@@ -213,24 +209,11 @@ func (d draft) writeVariables(ctx context.Context, record *cluster.Variables) er
 			control.MaxVariableSets)
 	}
 
-	level := cluster.Level6
-	if record.HasTemplates() {
-		level = cluster.Level7
-	}
-	if !d.m.IsFork() {
-		d.put(func(tx *store.Tx) { tx.TakeLevel(level) })
-		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level7) })
-		d.put(func(tx *store.Tx) { tx.TakeLevel(cluster.Level8) })
-	}
+	record.KnowsAuthors = true
 	return d.m.Update(ctx, func(tx *store.Tx) error {
 		tx.Write(store.PutSpec(record))
 		return nil
 	})
-}
-
-// supportsTemplates reports whether the swarm can store a [cluster.Variable.Template] without ending an upgrade.
-func supportsTemplates(snap *store.Snapshot) bool {
-	return snap.HasLevel(cluster.Level7) || snap.MayTakeLevel(cluster.Level7)
 }
 
 // hasVariables reports whether anything is stored that a deploy of the stack must read.

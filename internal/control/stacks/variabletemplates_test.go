@@ -1,11 +1,9 @@
 package stacks_test
 
 import (
-	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 // dirFromBase returns the change that makes DIR follow the variable BASE.
@@ -44,21 +42,5 @@ func TestAnOperatorsVariableCountsThroughAReference(t *testing.T) {
 		// The admin's value is gone, and the default takes its place.
 		r.changeAs(r.asOperator(), cluster.VariableChange{Remove: []string{"BASE"}})
 		r.wantUnaccepted("BASE by anna (removed)")
-	})
-}
-
-func TestTemplatesWaitForEveryManager(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		r.setManagerLevel(cluster.Level6)
-		plantest.Change(r.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.Level = cluster.Level6 })
-		stored, err := r.stacks.Variables(r.asAdmin(), "s", false, true)
-		if err != nil || stored.SupportsTemplates {
-			r.Fatalf("got %+v and the error %v, want no support for templates", stored, err)
-		}
-
-		_, err = r.stacks.ChangeVariables(r.asAdmin(), "s", false, dirFromBase(nil))
-		if err == nil || !strings.Contains(err.Error(), "finish-upgrade") {
-			r.Errorf("got the error %v, want a refusal", err)
-		}
 	})
 }

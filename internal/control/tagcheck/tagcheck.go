@@ -248,7 +248,7 @@ func (c *Checker) checkRegistry(ctx context.Context, serviceIDs []string) {
 
 		snap := c.Store.Snapshot()
 		s, ok := store.Get[*cluster.Service](snap, id)
-		if !ok || ctx.Err() != nil || !snap.HasLevel(cluster.Level4) {
+		if !ok || ctx.Err() != nil {
 			continue
 		}
 

@@ -10,10 +10,10 @@ import (
 
 // waitsForVerdict reports whether a service must pause instead of obeying its own failure action, because the verdict
 // on its data is against that, or needs the rollout's write check. The failure action keeps Docker's behavior after an
-// update by hand, and in the older compatibility modes.
+// update by hand, and in the mode swarm.
 func waitsForVerdict(snap *store.Snapshot, s *cluster.Service) bool {
 	stack := snap.StackOf(s)
-	if !cluster.BehaviorOf(s.Spec.Labels).KeepsNewProgramOnItsData || !isFromDeploy(stack, s) {
+	if !cluster.IsComposeMode(s.Spec.Labels) || !isFromDeploy(stack, s) {
 		return false
 	}
 

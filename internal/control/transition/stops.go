@@ -15,7 +15,7 @@ func noteStop(snap *store.Snapshot, s, old *cluster.Service, r Request) {
 	// A repeated stop counts too, since the rollout may be about to start the service.
 	isStop := !cluster.IsStopped(&old.Spec) || !r.ChangesSpec
 	stack := snap.StackOf(s)
-	if isStop && stack != nil && stack.IsRollingOut() && snap.ManagersSupport(cluster.Level8) {
+	if isStop && stack != nil && stack.IsRollingOut() {
 		s.StoppedDuring = stack.Rollout.BaseIndex
 	}
 }
@@ -40,7 +40,7 @@ func keepsUnstartedSpec(snap *store.Snapshot, s *cluster.Service) bool {
 	if stack == nil || !s.StartsAfterHold() || s.HasCheckedImage() {
 		return false
 	}
-	return !stack.IsRollingOut() || cluster.BehaviorOf(s.Spec.Labels).RollsBackByDefault
+	return !stack.IsRollingOut() || cluster.IsComposeMode(s.Spec.Labels)
 }
 
 // returnsToUnstartedSpec reports whether an undo gives a service a program that it got while it was stopped.

@@ -58,7 +58,7 @@ func TestUpdatePassesItsPhasesAndLeavesTheOldRecordAlone(t *testing.T) {
 	}{
 		{func(s, old *cluster.Service) {
 			s.Spec = next
-			transition.Update(snap, s, old, transition.Request{ChangesSpec: true, MayHold: true, Now: now})
+			transition.Update(snap, s, old, transition.Request{ChangesSpec: true, Now: now})
 		}, transition.WaitsForHooks},
 		{func(s, _ *cluster.Service) { transition.SetGate(s, true) }, transition.WaitsForHooks},
 		{func(s, _ *cluster.Service) {

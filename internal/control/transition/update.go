@@ -20,15 +20,13 @@ type Request struct {
 	Continues bool
 	// ChangesSpec and ChangesEndpoint say what differs from the old spec once Docker's defaults are filled in.
 	ChangesSpec, ChangesEndpoint bool
-	// MayHold is false in a swarm whose managers are too old for holds and canaries.
-	MayHold bool
-	Now     time.Time
+	Now                          time.Time
 }
 
-// Create gives a new service its update state. Of the request, only Back, MayHold and Now count.
+// Create gives a new service its update state. Of the request, only Back and Now count.
 func Create(snap *store.Snapshot, s *cluster.Service, r Request) {
 	s.Held, s.UpdateStatus = nil, nil // an earlier attempt at the transaction may have set them
-	if !r.Back.GoesBack() && r.MayHold {
+	if !r.Back.GoesBack() {
 		updateHold(snap, s, nil, r.Now)
 	}
 }
@@ -42,10 +40,9 @@ func Update(snap *store.Snapshot, s, old *cluster.Service, r Request) {
 		s.PreviousSpec = new(old.Spec)
 	}
 
-	switch {
-	case r.Back.GoesBack():
+	if r.Back.GoesBack() {
 		returnByRequest(s, old, r)
-	case r.MayHold:
+	} else {
 		updateHold(snap, s, old, r.Now)
 		updateCanaries(snap, s, old, r.Now)
 		retirePrevious(s, old)

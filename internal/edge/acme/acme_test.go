@@ -80,7 +80,7 @@ func newWorldWith(t *testing.T, plainWorks bool, o authority.Options) *world {
 	o.Resolve = func(string) string { return map[bool]string{false: "127.0.0.1"}[w.unnamed.Load()] }
 	w.ca = must(authority.Start(t.Context(), o))
 
-	node := &cluster.Node{Level: cluster.Level2}
+	node := &cluster.Node{Level: cluster.Level}
 	node.ID, node.Spec.Role, node.Status.State = "n", swarm.NodeRoleManager, swarm.NodeStateReady
 	web := &cluster.Service{}
 	web.ID, web.Spec.Name, web.Spec.Labels = "web", "web", map[string]string{"shoal.http": site}

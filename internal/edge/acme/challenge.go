@@ -116,7 +116,7 @@ func (is *issuer) waitForEdges(ctx context.Context, version uint64) {
 
 func (is *issuer) anyEdgeLags(version uint64) bool {
 	for n := range store.List[*cluster.Node](is.Store.Snapshot()) {
-		if n.Status.State == swarm.NodeStateReady && is.settings.Spec.RunsOn(n) && is.Applied(n.ID) < version {
+		if n.Status.State == swarm.NodeStateReady && is.settings.Spec.Selects(n) && is.Applied(n.ID) < version {
 			return true
 		}
 	}

@@ -234,7 +234,7 @@ func TestAnOlderProcessGetsNoRouteThatItWouldMisread(t *testing.T) {
 	}()
 
 	s.Apply(&httproute.Config{Routes: []httproute.Route{{Rule: "Path(`/`)", RawPath: true}}})
-	if r := (<-configs).Routes[0]; !r.Blocked {
-		t.Errorf("it got %+v", r)
+	if routes := (<-configs).Routes; len(routes) > 0 {
+		t.Errorf("it got %+v, want no route", routes)
 	}
 }

@@ -59,7 +59,7 @@ type response struct {
 	Error   string `json:",omitempty"`
 	Program string // see identifyProgram
 	Health  httproute.Health
-	// Extended means that the edge knows extended routes; see [httproute.Route.IsExtended].
+	// Extended is false for an edge that ignores the middlewares which it does not know.
 	Extended bool `json:",omitempty"`
 	// Instance identifies the edge's process. One that sends it knows request.Change and opLog.
 	Instance string `json:",omitempty"`

@@ -225,12 +225,12 @@ func (s *Supervisor) ensureEdge(c *httproute.Config) (response, error) {
 	return response{}, nil
 }
 
-// newSyncRequest returns the request that gives c to the edge that has responded. An older edge outlives the upgrade
-// of shoald.
+// newSyncRequest returns the request that gives c to the edge that has responded. An edge outlives the upgrade of
+// shoald, and until it is replaced, one that would ignore a route's restrictions gets no route.
 func (s *Supervisor) newSyncRequest(c *httproute.Config, edge response) request {
 	switch {
 	case !edge.Extended:
-		return request{Op: opSync, Config: c.WithoutExtensions()}
+		return request{Op: opSync, Config: &httproute.Config{}}
 	case s.applied == nil || edge.Instance == "" || edge.Instance != s.instance:
 		return request{Op: opSync, Config: c}
 	}

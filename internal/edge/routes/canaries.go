@@ -1,7 +1,6 @@
 package routes
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -30,15 +29,4 @@ func markCanaries(c *httproute.Config, svc *cluster.Service) {
 		c.Canaries = map[string]httproute.Canaries{}
 	}
 	c.Canaries[name] = httproute.Canaries{Share: svc.Canary.Share, Addrs: onTrial}
-}
-
-// ForOlderEdge returns c for the edge of version 0.2.0. That neither keeps to a share nor counts, so it gets no canary.
-func ForOlderEdge(c *httproute.Config) *httproute.Config {
-	out := c.WithoutExtensions()
-	out.Backends, out.Canaries = maps.Clone(c.Backends), nil
-	for name, canaries := range c.Canaries {
-		isCanary := func(a netip.Addr) bool { return slices.Contains(canaries.Addrs, a) }
-		out.Backends[name] = slices.DeleteFunc(slices.Clone(c.Backends[name]), isCanary)
-	}
-	return out
 }

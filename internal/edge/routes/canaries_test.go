@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
-func TestOnlyAnEdgeThatDrawsGetsCanaries(t *testing.T) {
+func TestTheEdgeGetsCanariesUntilTheirPromotion(t *testing.T) {
 	svc := &cluster.Service{Canary: &cluster.Canary{StartedAt: time.Now(), Share: 0.25}}
 	svc.Spec.Name = "web"
 	old, canary := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
@@ -27,17 +27,9 @@ func TestOnlyAnEdgeThatDrawsGetsCanaries(t *testing.T) {
 	}
 
 	c := configWith(old, canary)
-	older := ForOlderEdge(c)
 	want := httproute.Canaries{Share: 0.25, Addrs: []netip.Addr{canary}}
 	if !reflect.DeepEqual(c.Canaries["web"], want) || len(c.Backends["web"]) != 2 {
 		t.Errorf("got %+v, want both backends and %+v", c, want)
-	}
-	if !reflect.DeepEqual(older.Backends["web"], []netip.Addr{old}) {
-		t.Errorf("an older edge gets %v, want only %v", older.Backends, old)
-	}
-
-	if older := ForOlderEdge(configWith(canary)); len(older.Backends["web"]) != 1 {
-		t.Errorf("without an old task, an older edge gets %v, want the canary", older.Backends)
 	}
 
 	svc.Canary.Promotion = "promoted by hand"

@@ -38,7 +38,7 @@ type lease struct {
 	ttl      time.Duration
 	// up is false while the site does not serve the name. Its addresses may then be removed.
 	up bool
-	// reason is reasonPlanned, reasonWaiting or empty. Version 0.5 ignores this and the next three fields.
+	// reason is reasonPlanned, reasonWaiting or empty.
 	reason    string
 	isStandby bool
 	// hasClaim is set while a standby has taken the name over, and hasData if its stack has writable volumes.

@@ -139,7 +139,7 @@ func TestStandbyStaysOut(t *testing.T) {
 	} {
 		simulateStandby(t, "during "+name, func(w *world) {
 			edit(w.paris, inStack)
-			edit(w.paris, func(s *cluster.Swarm) { s.Level = cluster.Level7 })
+			edit(w.paris, func(s *cluster.Swarm) { s.Level = cluster.Level })
 			w.paris.setTask(swarm.TaskStateShutdown)
 			plan(w.paris)
 			w.wantAddrs(0, parisAddr)

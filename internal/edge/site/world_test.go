@@ -87,7 +87,7 @@ func (w *world) newSite(name, addr string) *testSite {
 	node.Status.Addr = addr
 	task := swarm.Task{ID: "task", ServiceID: "web", NodeID: "node"}
 	task.DesiredState = swarm.TaskStateRunning
-	sw := &cluster.Swarm{Level: cluster.Level3}
+	sw := &cluster.Swarm{Level: cluster.Level}
 	sw.ID = cluster.NewID()
 	spec := cluster.DNSZoneSpec{Name: zonetest.Zone, Site: name, TTL: testTTL}
 	spec.Provider = cluster.ProviderRoute53

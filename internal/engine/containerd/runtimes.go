@@ -72,7 +72,7 @@ func FindCrun(runc string) string {
 }
 
 // linkCrun returns the program that shims run as crun. For shoal-crun, it makes a link named crun: only by that name
-// does the shim of an older version know to confine the container, and a downgrade installs one under a running daemon.
+// does a shim know to confine the container.
 func (c *Config) linkCrun() (string, error) {
 	program := FindCrun(c.Runtime)
 	if program == crun.Name {

@@ -12,7 +12,7 @@ var weekdays = map[string]int{
 	"0": 0, "1": 1, "2": 2, "3": 3, "4": 4, "5": 5, "6": 6, "7": 7,
 }
 
-// Plain returns a schedule in the spelling that every version of Shoal reads: Sunday is 0, and an interval has no
+// Plain returns a schedule in the spelling that the library reads: Sunday is 0, and an interval has no
 // days. It keeps a CRON_TZ, which has no such spelling, and what it does not understand.
 func Plain(text string) string {
 	fields := strings.Fields(text)
@@ -20,11 +20,6 @@ func Plain(text string) string {
 		return strings.TrimSpace(fields[0] + " " + plainFields(fields[1:]))
 	}
 	return plainFields(fields)
-}
-
-// IsPlain reports whether every version of Shoal reads a valid schedule.
-func IsPlain(text string) bool {
-	return Plain(text) == strings.Join(strings.Fields(text), " ") && !strings.Contains(text, "TZ=")
 }
 
 // zoneOf returns the zone of a field such as CRON_TZ=Europe/Berlin, or "".

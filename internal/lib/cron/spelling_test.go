@@ -18,8 +18,8 @@ func TestSpellings(t *testing.T) {
 		"@Daily":           "@daily",
 		"TZ=UTC 0 2 * * 7": "TZ=UTC 0 2 * * 0",
 	} {
-		if got := Plain(text); got != want || IsPlain(text) != (text == want) {
-			t.Errorf("%q: got %q, plain: %t; want %q", text, got, IsPlain(text), want)
+		if got := Plain(text); got != want {
+			t.Errorf("%q: got %q, want %q", text, got, want)
 		}
 		if _, err := Parse(text, ""); err != nil {
 			t.Errorf("%q: %v", text, err)

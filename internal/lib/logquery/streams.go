@@ -2,7 +2,6 @@ package logquery
 
 import (
 	"errors"
-	"slices"
 	"strings"
 	"time"
 )
@@ -60,34 +59,3 @@ func (q *Query) NamesWholeLogs() bool {
 
 // IncludeAccess makes q cover [Access] too, unless its terms exclude that.
 func (q *Query) IncludeAccess() { q.omitsAccess = false }
-
-// WithoutAccess returns a valid query as one that version 0.2.0 understands, which has no access log.
-func WithoutAccess(parts []string) []string {
-	q, err := Parse(parts...)
-	if err != nil {
-		return parts
-	}
-	if _, byStream := q.filters["stream"]; !byStream {
-		return parts
-	}
-
-	var terms []string
-	for _, part := range parts {
-		terms = append(terms, slices.DeleteFunc(splitTerms(part), isStreamTerm)...)
-	}
-
-	switch stdout, stderr := q.SelectsStream(Stdout), q.SelectsStream(Stderr); {
-	case stdout && stderr:
-		return terms
-	case stdout:
-		return append(terms, "stream:"+Stdout)
-	case stderr:
-		return append(terms, "stream:"+Stderr)
-	}
-	return append(terms, "-service:*", "-task:*")
-}
-
-func isStreamTerm(term string) bool {
-	m := syntax().filter.FindStringSubmatch(strings.TrimPrefix(term, "-"))
-	return m != nil && strings.EqualFold(m[1], "stream")
-}

@@ -1,23 +1,8 @@
 package logquery
 
 import (
-	"strings"
 	"testing"
 )
-
-func TestWithoutAccess(t *testing.T) {
-	for query, want := range map[string]string{
-		`"timed out" service:web`:    `"timed out" service:web`,
-		`stream:all "stream:all" 9c`: `"stream:all" 9c`,
-		`stream:access,stderr x`:     `x stream:stderr`,
-		`STREAM:all -stream:stderr`:  `stream:stdout`,
-		`stack:shop stream:access`:   `stack:shop -service:* -task:*`,
-	} {
-		if got := strings.Join(WithoutAccess([]string{query}), " "); got != want {
-			t.Errorf("%s: got %s, want %s", query, got, want)
-		}
-	}
-}
 
 func TestTheAccessLogIsAWholeLog(t *testing.T) {
 	for query, want := range map[string]bool{

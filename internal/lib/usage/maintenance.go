@@ -2,7 +2,7 @@ package usage
 
 import "time"
 
-// Maintenance says how up to date a node's software is. Nodes below feature level 6 report the zero value.
+// Maintenance says how up to date a node's software is.
 type Maintenance struct {
 	// ReleasedAt is the date of the node's version of Shoal, or zero if the build has none.
 	ReleasedAt time.Time `json:",omitzero"`

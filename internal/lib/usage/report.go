@@ -54,7 +54,7 @@ type Report struct {
 	Services    map[string]Row `json:",omitempty"` // by ID
 	Kills       []Kill         `json:",omitempty"`
 	HistoryFull bool           `json:",omitempty"` // the node has no room for another series
-	Limits      *Limits        `json:",omitempty"` // nil from a node below feature level 3
+	Limits      *Limits        `json:",omitempty"`
 	Maintenance Maintenance    `json:",omitzero"`
 	// Edge is nil unless the node has an edge that counts, and that has responded.
 	Edge *EdgeCounts `json:",omitempty"`
@@ -64,7 +64,7 @@ type Report struct {
 type Limits struct {
 	// Disk and Memory are the shares in use, from 0 to 1.
 	Disk, Memory Value
-	// Inodes is the share of the disk's inodes in use, or 0 if the file system or an older node does not count them.
+	// Inodes is the share of the disk's inodes in use, or 0 if the file system does not count them.
 	Inodes    Value     `json:",omitempty"`
 	DiskFault DiskFault `json:",omitempty"`
 	// NotBefore and NotAfter are those of the node's certificate.

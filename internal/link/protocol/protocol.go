@@ -60,7 +60,7 @@ type SessionRequest struct {
 	// Description and Addr are the node's facts: Node.Description and Node.Status.Addr.
 	Description swarm.NodeDescription
 	Addr        string
-	// Level is the highest feature level that the node supports; see package cluster.
+	// Level is the [cluster.Level] of the node's release.
 	Level int `json:",omitempty"`
 	// DiskFull, Encryption, Addrs, Boot and Uplink are copied to the same fields of [cluster.Node].
 	DiskFull   int                `json:",omitempty"`

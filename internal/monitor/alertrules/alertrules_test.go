@@ -36,7 +36,7 @@ func newFixture(t testing.TB) *fixture {
 	}
 	f.signals = Signals{Reports: map[string]*usage.Report{"a": f.report}, Voters: map[string]bool{"a": true}}
 
-	f.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	f.Node("a")
 	f.Service("web", 2)
 	f.Put(newTask("web1", 1), newTask("web2", 2))
 	f.pass(time.Hour)
@@ -300,7 +300,7 @@ func TestUserRules(t *testing.T) {
 	}
 	f.expect("big: has memory above 2GiB: measured: 3GiB", "busy: has cpu above 1.5: measured: 2", "few: has tasks")
 
-	f.Node("silent", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	f.Node("silent")
 	plantest.Change(f.Swarm, "web2", func(t *cluster.Task) { t.NodeID = "silent" })
 	f.expect("big", "busy")
 }

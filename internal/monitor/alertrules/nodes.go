@@ -97,7 +97,7 @@ func nodeDisk(w *World, n *cluster.Node) Verdict {
 		// The node's next report tells whether bytes or inodes are short.
 		v.Urgent, v.Wait = limits != nil, 2*usage.Interval
 		return v
-	case limits == nil && n.FeatureLevel() >= cluster.Level3: // an older node reports only DiskFull
+	case limits == nil:
 		return unknown()
 	case lacksInodes:
 		return problem("has used %.0f %% of its disk's inodes", 100*limits.Inodes).because(hint())

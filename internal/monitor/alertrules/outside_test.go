@@ -52,7 +52,7 @@ func TestDNSRules(t *testing.T) {
 
 func TestFloatingAddressRule(t *testing.T) {
 	f := newFixture(t)
-	s := &cluster.Swarm{Level: cluster.Level3}
+	s := &cluster.Swarm{Level: cluster.Level}
 	s.Spec.Labels = map[string]string{"shoal.floating-address": "192.0.2.1,192.0.2.2,192.0.2.1"}
 	f.Put(s)
 	f.expect()

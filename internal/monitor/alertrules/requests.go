@@ -152,9 +152,3 @@ func (t *threshold) judgeRequests(w *World, s *service) Verdict {
 	}
 	return t.judge(value)
 }
-
-// NeedsRequests reports whether a user's rule is about a measure of requests, which needs [cluster.Level4].
-func NeedsRequests(spec cluster.AlertRuleSpec) bool {
-	var t threshold
-	return t.parse(usage.Services, spec.Above+spec.Below) == nil && t.measure.OfRequests()
-}

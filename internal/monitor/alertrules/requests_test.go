@@ -149,7 +149,7 @@ func TestErrorsNameALostDatabaseInsteadOfAnUpdate(t *testing.T) {
 			s.Spec.TaskTemplate = swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "shop:2"}}
 			s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, StartedAt: new(f.Now)}
 		})
-		f.Put(&cluster.Swarm{Level: cluster.Level3})
+		f.Put(&cluster.Swarm{Level: cluster.Level})
 		f.Service("db", 1, func(s *cluster.Service) {
 			s.DefaultData = cluster.DataFollow
 			s.Spec.Labels = map[string]string{cluster.LabelStack: stack}

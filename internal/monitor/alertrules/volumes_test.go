@@ -12,8 +12,8 @@ import (
 
 func TestVolumeRules(t *testing.T) {
 	f := &fixture{Swarm: plantest.New(t)}
-	f.Put(&cluster.Swarm{Level: cluster.Level3}, &cluster.Volume{ID: "v", Name: "data", Home: "a"})
-	f.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	f.Put(&cluster.Swarm{Level: cluster.Level}, &cluster.Volume{ID: "v", Name: "data", Home: "a"})
+	f.Node("a")
 	f.Node("b")
 	f.Service("db", 0, func(s *cluster.Service) {
 		s.DefaultData = cluster.DataFollow
@@ -49,8 +49,8 @@ func TestVolumeRules(t *testing.T) {
 func TestBackupRule(t *testing.T) {
 	f := &fixture{Swarm: plantest.New(t)}
 	settings := cluster.VolumeSettings{Backup: cluster.BackupSettings{Place: "offsite", Schedule: "@every 24h"}}
-	f.Put(&cluster.Swarm{Level: cluster.Level3}, &cluster.Volume{ID: "v", Home: "a", Settings: settings})
-	f.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	f.Put(&cluster.Swarm{Level: cluster.Level}, &cluster.Volume{ID: "v", Home: "a", Settings: settings})
+	f.Node("a")
 	report := func(s cluster.BackupState) {
 		s.Place, s.Saved.At = "offsite", f.Now
 		plantest.Change(f.Swarm, "v", func(v *cluster.Volume) {
@@ -88,7 +88,7 @@ func TestARemovedVolumeEndsItsBackupAlert(t *testing.T) {
 
 func TestBackupProtectionRule(t *testing.T) {
 	f := &fixture{Swarm: plantest.New(t)}
-	f.Put(&cluster.Swarm{Level: cluster.Level3}, &cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "far"}})
+	f.Put(&cluster.Swarm{Level: cluster.Level}, &cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "far"}})
 	report := func(kind cluster.ProtectionKind, lapse string) {
 		plantest.Change(f.Swarm, "far", func(p *cluster.BackupPlace) {
 			p.Protections = []cluster.BackupProtection{{Kind: kind, Lapse: lapse}}

@@ -101,7 +101,7 @@ func (w *World) summarize(record *cluster.Service, signals status.Signals) *serv
 	s := &service{Service: record, Assessment: status.Assess(w.snap, record, w.now, signals, patience)}
 	s.partial = slices.ContainsFunc(s.Slots, func(slot status.Slot) bool {
 		t := slot.FindRunning(w.snap)
-		return t != nil && w.nodes[t.NodeID].FeatureLevel() >= cluster.Level2 && w.signals.Reports[t.NodeID] == nil
+		return t != nil && w.signals.Reports[t.NodeID] == nil
 	})
 	return s
 }

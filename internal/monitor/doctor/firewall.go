@@ -229,53 +229,6 @@ func describeIdleDenial(port PublishedPort, denier, uplink string) []Finding {
 		found, port.Target)
 }
 
-// ForecastFirewall returns what a daemon of this version, in managed mode, will close or open when it moves the accepts
-// of an earlier one. A port whose numbers are 0 stands for those that the caller cannot list.
-func (h *Host) ForecastFirewall(ctx context.Context, f *Facts) []Finding {
-	now, err := h.readFirewall(ctx)
-	if _, lacksNft := errors.AsType[*firewall.NoNftError](err); lacksNft { // then nothing is managed
-		return nil
-	}
-	if err != nil {
-		return finding(CheckFirewall, Warning, "nft list ruleset", "its rules may close published ports: %s", err)
-	}
-
-	var found portFindings
-	compare := func(what string, before, after firewall.Passage) (differs bool) {
-		chain := "your rules in " + cmp.Or(after.Chain, "the firewall")
-		switch {
-		case !before.Closed && after.Closed:
-			found.add(what, Warning, after.ListCommand, chain+" will close")
-		case !before.Closed && after.Limits > before.Limits:
-			found.add(what, Warning, after.ListCommand, chain+" will apply, and may close for some addresses or ports:")
-		case before.ByDefault && !after.ByDefault && !after.Closed:
-			found.add(what, Warning, "", `"manage" will overrule a chain's default, which has kept closed`)
-		default:
-			return false
-		}
-		return true
-	}
-
-	then, four, both := now.Managed(), h.DescribeTraffic(f), h.DescribeTraffic(f)
-	four.IPv6, both.IPv6 = false, true
-	for _, port := range found.limitPorts(f.Published) {
-		name := port.String()
-		if port.Number == 0 {
-			name = "services' published " + port.Proto + " ports"
-		}
-
-		// Where IPv6 is not in use, an earlier version has left it closed.
-		if !compare(name, now.TracePort(four, port), then.TracePort(four, port)) {
-			if before := now.TracePort(both, port); !before.ByDefault {
-				compare(name+" over IPv6", before, then.TracePort(both, port))
-			}
-		}
-	}
-
-	compare("containers' connections to the outside", now.TraceEgress(four), then.TraceEgress(four))
-	return found.list()
-}
-
 // ListDockerOnlyGuards is [firewall.Ruleset.ListDockerOnlyGuards]. Rules that cannot be read are not opened either.
 func (h *Host) ListDockerOnlyGuards(ctx context.Context, subnets []netip.Prefix) []string {
 	rules, err := h.readFirewall(ctx)

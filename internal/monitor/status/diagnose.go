@@ -199,7 +199,7 @@ func (d *diagnosis) checkKilledTasks(slots []Slot, in intent.Intent) {
 	}
 
 	// Docker does not mention a kill after an update, and so neither does the compatibility mode swarm.
-	isRecent := cluster.BehaviorOf(d.service.Spec.Labels).IsComposeMode && d.now.Sub(t.EndedAt) <= RollbackMemory
+	isRecent := cluster.IsComposeMode(d.service.Spec.Labels) && d.now.Sub(t.EndedAt) <= RollbackMemory
 	if isRecent || in.Reason.IsAboutSleep() {
 		d.add(cluster.FindingKilled, t.Finding.Message)
 	}

@@ -86,8 +86,6 @@ func (s site) expectState(want status.State) {
 
 func deploySafely(web *cluster.Service) {
 	web.Spec.Labels[cluster.LabelReading] = "compose"
-	web.Spec.Labels[cluster.LabelCorrections] = cluster.Corrections
-	web.Spec.Labels[cluster.LabelBehavior] = cluster.BehaviorVersion
 }
 
 func listensOn(address string) func(*cluster.Task) {

@@ -90,7 +90,7 @@ func (s Service) findStoppedServer() *cluster.Task {
 // findTimedOutTask returns a task that its node has ended at the ready timeout, or nil. One is enough for a failure:
 // counting them like quick exits would multiply that timeout.
 func (s Service) findTimedOutTask(p Patience) *cluster.Task {
-	if p.Exits == 0 || !cluster.BehaviorOf(s.Spec.Labels).HasReadyTimeout {
+	if p.Exits == 0 || !cluster.IsComposeMode(s.Spec.Labels) {
 		return nil
 	}
 

@@ -156,7 +156,7 @@ func passesAheadOfSchedule(s *swarm.Service) bool {
 	if check.StartPeriod > 0 {
 		firstRun = min(check.StartPeriod, cmp.Or(check.StartInterval, defaultStartInterval))
 	}
-	return cluster.BehaviorOf(s.Spec.Labels).ProbesEarly && firstRun >= MonitorPeriod(s)
+	return cluster.IsComposeMode(s.Spec.Labels) && firstRun >= MonitorPeriod(s)
 }
 
 // IsUpdating reports whether an update or a rollback of the service is under way.

@@ -63,7 +63,7 @@ func (c startClock) hasEarlyFinding(t *cluster.Task) bool {
 // swarm, a task runs without waiting for that.
 func (c startClock) hasYetToListen(t *cluster.Task) bool {
 	isSilent := t.Sockets != nil && len(t.Sockets.Listening)+len(t.Sockets.Forwarded) == 0
-	return isSilent && !cluster.BehaviorOf(t.Labels).WaitsForPorts && c.isOnTime(t, t.RunningAt)
+	return isSilent && !cluster.IsComposeMode(t.Labels) && c.isOnTime(t, t.RunningAt)
 }
 
 // ListEarlyFindings returns the findings that [Diagnose] leaves out because their tasks are not late yet. They are for

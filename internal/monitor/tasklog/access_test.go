@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
@@ -41,13 +40,7 @@ func TestWhichRequestsCoverTheAccessLog(t *testing.T) {
 		{forgetPath, "service:web -stream:access", false},
 	} {
 		req := logquery.Request{Query: []string{tt.query}, Limit: 1, Follow: true}
-		sent, _ := json.Marshal(searchRequest{Request: req}.forAnyVersion())
-
-		var older logquery.Request // all that version 0.2.0 reads
-		err := json.Unmarshal(sent, &older)
-		if err != nil || strings.Contains(strings.Join(older.Query, " "), "stream") {
-			t.Errorf("%+v: an older node gets %q, %v", tt, older.Query, err)
-		}
+		sent, _ := json.Marshal(searchRequest{Request: req})
 
 		store := &queryStore{}
 		serveSearch(store, httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, tt.path, bytes.NewReader(sent)))

@@ -202,12 +202,7 @@ func (s *Searcher) post(ctx context.Context, nodeID, path string, req searchRequ
 		return nil, err
 	}
 
-	body, err := postJSON(ctx, transport, path, req.forAnyVersion())
-	if errdefs.IsNotFound(err) {
-		return nil, errors.New("its version of Shoal is too old")
-	}
-
-	return body, err
+	return postJSON(ctx, transport, path, req)
 }
 
 // ParseWholeLogs parses the query of a request to forget logs.

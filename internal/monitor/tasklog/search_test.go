@@ -193,7 +193,7 @@ func TestAStuckNodeDoesNotHoldUpPaging(t *testing.T) {
 
 func TestSearchNamesMissingNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sw := newTestSwarm(t, "old")
+		sw := newTestSwarm(t)
 		sw.addSearchNode("down", swarm.NodeStateDown)
 		sw.addSearchNode("hung", swarm.NodeStateReady).hangs = true
 		damaged := sw.addSearchNode("bad", swarm.NodeStateReady)
@@ -202,7 +202,7 @@ func TestSearchNamesMissingNodes(t *testing.T) {
 
 		got, _ := sw.search(t.Context(), logquery.Request{Limit: 5})
 		sw.wantTexts(got, "host-bad found", "host-bad: a file is damaged", "host-down: it is down",
-			"host-hung: it did not answer within 10s", "host-old: its version of Shoal is too old")
+			"host-hung: it did not answer within 10s")
 
 		forgotten, err := sw.searcher().ForgetLogs(t.Context(), []string{"service:web -node:old"})
 		if err != nil || forgotten.Bytes != 20 || len(forgotten.Missing) != 2 {

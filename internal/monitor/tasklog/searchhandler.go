@@ -39,16 +39,8 @@ type Store interface {
 type searchRequest struct {
 	logquery.Request
 	From time.Time `json:",omitzero"` // where to start following
-	// WholeQuery replaces Query, from which the sender has taken what a node of version 0.2.0 would refuse.
+	// WholeQuery replaces Query. Only a manager of the release before sends it.
 	WholeQuery []string `json:",omitempty"`
-}
-
-// forAnyVersion returns r as it is sent.
-func (r searchRequest) forAnyVersion() searchRequest {
-	if older := logquery.WithoutAccess(r.Query); !slices.Equal(older, r.Query) {
-		r.Query, r.WholeQuery = older, r.Query
-	}
-	return r
 }
 
 type searchResponse struct {

@@ -21,7 +21,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -178,11 +177,8 @@ func (s *side) send(ctx context.Context, packets []probe.Packet) error {
 
 // explain returns err with the node's name.
 func (s *side) explain(err error) error {
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
+	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%s did not answer in time", s.Name)
-	case errdefs.IsNotFound(err):
-		return fmt.Errorf("%s runs an older version of Shoal", s.Name)
 	}
 
 	return fmt.Errorf("%s: %.*s", s.Name, maxErrorLength, err)

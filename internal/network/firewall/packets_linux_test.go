@@ -100,7 +100,7 @@ func (r *router) wantOpen(when, want string) {
 	}
 
 	rules := r.read()
-	try("egress", r.container, "10.9.0.2", stranger+":443", rules.TraceEgress(uplink))
+	try("egress", r.container, "10.9.0.2", stranger+":443", rules.traceEgress(uplink))
 	for name, port := range map[string]Published{"web": webPort, "db": dbPort} {
 		passage, to := rules.TracePort(uplink, port), fmt.Sprint("192.0.2.1:", port.Number)
 		toFriend := try("friend:"+name, r.outside, friend, to, passage)
@@ -359,7 +359,7 @@ func TestRealFirewalldWithStrictPorts(t *testing.T) {
 	r.wantOpen("before", allOpen)
 
 	forecast := r.read().Managed()
-	if port, out := forecast.TracePort(uplink, dbPort), forecast.TraceEgress(uplink); !port.Closed || out.Limits > 0 {
+	if port, out := forecast.TracePort(uplink, dbPort), forecast.traceEgress(uplink); !port.Closed || out.Limits > 0 {
 		t.Errorf("got the forecasts %+v and %+v, want only the port closed", port, out)
 	}
 
@@ -385,4 +385,12 @@ func FuzzRuleMessage(f *testing.F) {
 		ru.setExtensions(extensions)
 		new(tracer).traceRule(&chain{}, ru, 0)
 	})
+}
+
+// traceEgress returns what becomes of containers' connections to the outside, and of the replies to them.
+func (r *Ruleset) traceEgress(traffic Traffic) Passage {
+	request := packet{hook: "forward", in: bridge, out: traffic.Uplink}
+	reply := packet{hook: "forward", in: traffic.Uplink, out: bridge}
+	request.proto, reply.proto, reply.isReply = "tcp", "tcp", true
+	return r.tracePassage(traffic, request, reply)
 }

@@ -39,14 +39,6 @@ func (r *Ruleset) TracePort(traffic Traffic, port Published) Passage {
 	})
 }
 
-// TraceEgress returns what becomes of containers' connections to the outside, and of the replies to them.
-func (r *Ruleset) TraceEgress(traffic Traffic) Passage {
-	request := packet{hook: "forward", in: bridge, out: traffic.Uplink}
-	reply := packet{hook: "forward", in: traffic.Uplink, out: bridge}
-	request.proto, reply.proto, reply.isReply = "tcp", "tcp", true
-	return r.tracePassage(traffic, request, reply)
-}
-
 func (r *Ruleset) tracePassage(traffic Traffic, packets ...packet) (got Passage) {
 	for _, p := range traffic.inEachFamily(packets...) {
 		for _, base := range r.baseChains {

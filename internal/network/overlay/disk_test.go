@@ -56,15 +56,12 @@ func TestFormat1(t *testing.T) {
 		durabletest.CheckSpecimen(t, specimenDir+"/networks/"+n.ID, n)
 	}
 
-	l.reopenOn(h, dir) // the first start has moved the key to another file
-	key, _ := h.kernel.enc.keys.Private(h.kernel.enc.keys.Public())
-	durabletest.CheckSpecimen(t, specimenDir+"/wireguard.json", []string{key.String()})
 	durabletest.CheckSpecimen(t, specimenDir+"/bridge.json", bridgeSubnets{Subnet: h.kernel.bridgeSubnet})
 }
 
 func TestDamagedFilesAreReported(t *testing.T) {
 	l, h := newSpecimenHost(t)
-	files := []string{"bridge.json", "wireguard.json", "networks/torn", "containers/torn"}
+	files := []string{"bridge.json", "keys.json", "networks/torn", "containers/torn"}
 	for _, bad := range durabletest.BadRecords() {
 		dir := durabletest.Copy(t, specimenDir)
 		for _, name := range files {

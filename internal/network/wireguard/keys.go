@@ -24,8 +24,6 @@ type Keys struct {
 const (
 	keysFormat = durable.Format(1)
 	keysFile   = "keys.json"
-	// legacyFile holds a bare array of keys. The version that wrote it does not start if it finds anything else there.
-	legacyFile = "wireguard.json"
 )
 
 // keysRecord is the content of keysFile.
@@ -36,41 +34,25 @@ type keysRecord struct {
 // LoadKeys reads the keys in dir. If they are missing or unusable, it saves a new key pair.
 func LoadKeys(dir string, onDamage durable.DamageFunc) (*Keys, error) {
 	k := &Keys{path: filepath.Join(dir, keysFile)}
-	legacy := filepath.Join(dir, legacyFile)
 
-	// If both files exist, the legacy one is the same or, after a downgrade, newer.
-	all, err := readKeys(legacy)
-	if errors.Is(err, os.ErrNotExist) {
-		k.all, err = readKeys(k.path)
-		if err == nil {
-			return k, nil
-		}
+	var err error
+	k.all, err = readKeys(k.path)
+	if err == nil {
+		return k, nil
 	}
-
-	if err != nil && !errors.Is(err, os.ErrNotExist) {
+	if !errors.Is(err, os.ErrNotExist) {
 		onDamage.Report(err, "the host has a new key for encrypted networks", "")
 	}
 
-	if err == nil {
-		err = k.save(all)
-	} else {
-		err = k.Renew()
-	}
-	if err != nil {
+	if err := k.Renew(); err != nil {
 		return nil, err
 	}
-
-	return k, durable.Remove(legacy)
+	return k, nil
 }
 
 func readKeys(path string) ([]wgtypes.Key, error) {
 	var record keysRecord
-	var content any = &record
-	if filepath.Base(path) == legacyFile {
-		content = &record.Private
-	}
-
-	if err := keysFormat.Read(path, content); err != nil {
+	if err := keysFormat.Read(path, &record); err != nil {
 		return nil, err
 	}
 	if len(record.Private) == 0 {

@@ -17,7 +17,7 @@ func (d *deploy) recordAttempt(record *cluster.Follow) {
 	// A server that keeps failing the fetch must not push the real attempts out of the list.
 	tried := record.Status.Tried
 	hasBegun := d.isFetched || tried.State.Ended()
-	if !hasBegun || !d.follower.cfg.Store.Snapshot().ManagersSupport(cluster.Level6) {
+	if !hasBegun {
 		return
 	}
 

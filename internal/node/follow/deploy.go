@@ -243,9 +243,7 @@ func (d *deploy) write(ctx context.Context, change func(*cluster.FollowStatus)) 
 
 func (d *deploy) resultNow(state cluster.FollowState) cluster.FollowResult {
 	result := cluster.FollowResult{Commit: d.commit, State: state, At: d.follower.cfg.Store.Now()}
-	if d.follower.cfg.Store.Snapshot().ManagersSupport(cluster.Level5) {
-		result.Revision, result.Warnings = d.revision, d.warnings
-	}
+	result.Revision, result.Warnings = d.revision, d.warnings
 	return result
 }
 

@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// commitDigest is what the client reports of a commit. Before feature level 6 it has only specs.
+// commitDigest is what the client reports of a commit.
 type commitDigest struct {
 	specs     string // a hash of the stack with its variables filled in
 	files     string // a hash of the same without the stored variables

@@ -137,9 +137,7 @@ func (f *Follower) noteHead(ctx context.Context, record *cluster.Follow, head sh
 	isPending := false
 	err := f.writeState(ctx, record, func(next *cluster.Follow) {
 		s, snap := &next.Status, f.cfg.Store.Snapshot()
-		if snap.ManagersSupport(cluster.Level6) {
-			s.OfferedHostKey = cluster.AlertText(head.OfferedHostKey)
-		}
+		s.OfferedHostKey = cluster.AlertText(head.OfferedHostKey)
 
 		s.HostKey = cmp.Or(s.HostKey, cluster.AlertText(head.HostKey))
 		isPending = head.Commit != s.Tried.Commit.ID || !s.Tried.State.Ended() || hasGainedVariables(snap, next)
@@ -162,6 +160,7 @@ func (f *Follower) noteHead(ctx context.Context, record *cluster.Follow, head sh
 			s.head = ""
 			s.failures = 0
 			s.pausedUntil = time.Time{}
+		case len(f.cfg.Store.Snapshot().OldManagers(cluster.Level)) > 0: // the commit waits for their upgrade
 		case s.head != head.Commit:
 			s.head = head.Commit
 			s.movedAt = time.Now()

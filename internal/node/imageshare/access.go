@@ -20,15 +20,9 @@ import (
 
 var errNotShared = errdefs.ErrNotFound.WithMessage("this swarm does not share images")
 
-// sharesImages reports whether plain tags and the images of registries pass between nodes. An upgraded swarm waits
-// for its feature level.
-func sharesImages(snap *store.Snapshot) bool {
-	return (snap.HasLevel(cluster.Level4) || snap.MayTakeLevel(cluster.Level4)) && snap.Swarm().SharesImages()
-}
-
 // findImage returns the image that other nodes may give to a node for ref; see [engine.Peers].
 func findImage(snap *store.Snapshot, node *cluster.Node, ref, serviceID string) (engine.ImageContent, error) {
-	if !cluster.IsSwarmImage(ref) && !sharesImages(snap) {
+	if !cluster.IsSwarmImage(ref) && !snap.Swarm().SharesImages() {
 		return engine.ImageContent{}, errNotShared
 	}
 
@@ -83,7 +77,7 @@ func checkRecordAccess(snap *store.Snapshot, node *cluster.Node, record *cluster
 	for _, spec := range workOf(snap, node.ID) {
 		for ref := range cluster.ImageRefs(spec) {
 			named, ok := snap.ImageByRef(ref)
-			if ok && named.ID == record.ID && (cluster.IsSwarmImage(ref) || sharesImages(snap)) {
+			if ok && named.ID == record.ID && (cluster.IsSwarmImage(ref) || snap.Swarm().SharesImages()) {
 				return nil
 			}
 		}
@@ -103,7 +97,7 @@ func checkPulledAccess(
 	pinned, serviceID string,
 	proved bool,
 ) (ref string, err error) {
-	if !sharesImages(snap) {
+	if !snap.Swarm().SharesImages() {
 		return "", errNotShared
 	}
 
@@ -203,7 +197,7 @@ func imagesOf(snap *store.Snapshot, nodeID, serviceID string) iter.Seq[string] {
 // must not choose it for them.
 func recordProof(tx *store.Tx, node *cluster.Node, proof proofRequest) {
 	svc, ok := store.Get[*cluster.Service](tx.Snapshot, proof.Service)
-	if !ok || !sharesImages(tx.Snapshot) || !tx.ManagersSupport(cluster.Level4) || proof.Digest.Validate() != nil {
+	if !ok || !tx.Swarm().SharesImages() || proof.Digest.Validate() != nil {
 		return
 	}
 

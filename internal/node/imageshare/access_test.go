@@ -29,9 +29,9 @@ type records struct {
 func newRecords(t *testing.T) records {
 	r := records{store.New(), t}
 	store.NewLocal(r.Store)
-	r.create(&cluster.Swarm{Level: cluster.Level4})
+	r.create(&cluster.Swarm{Level: cluster.Level})
 	for _, id := range strings.Split("mabcdef", "") {
-		n := &cluster.Node{Level: cluster.Level4}
+		n := &cluster.Node{Level: cluster.Level}
 		n.ID, n.Description.Hostname, n.Status.Addr = id, id, id
 		n.Spec.Role, n.Status.State = swarm.NodeRoleWorker, swarm.NodeStateReady
 		if id == "m" {
@@ -196,17 +196,6 @@ func TestWhoGetsTheSwarmsImages(t *testing.T) {
 			r.want(node+" of "+allowed, strings.Contains(allowed, node), node, sourcesRequest{Ref: swarmApp})
 		}
 		r.stopSharing()
-	}
-}
-
-func TestAnUpgradedSwarmSharesNothing(t *testing.T) {
-	r := newRecords(t)
-	change(r, cluster.SingletonID, func(s *cluster.Swarm) { s.Level, s.FounderLevel = cluster.Level3, cluster.Level3 })
-	r.addService("web", pinnedApp, "a")
-
-	r.want("before the level is raised", false, "a", sourcesRequest{Ref: pinnedApp, Service: "web", Proved: true})
-	if got := r.prove("a", "web", pinnedApp, appDigest); len(got) > 0 {
-		t.Errorf("it has written %v", got)
 	}
 }
 

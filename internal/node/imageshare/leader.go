@@ -237,7 +237,7 @@ func placeOf(n *cluster.Node, onlyOwnPart bool) place {
 // findSource returns a node if it is up, and can be a source.
 func findSource(snap *store.Snapshot, id string) (*cluster.Node, bool) {
 	n, ok := store.Get[*cluster.Node](snap, id)
-	return n, ok && n.Status.State != swarm.NodeStateDown && n.FeatureLevel() >= cluster.Level4
+	return n, ok && n.Status.State != swarm.NodeStateDown
 }
 
 // holdersOf returns the nodes that have a whole copy of a record's image, or one of its parts.

@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 )
 
-// The routes, all of feature level 4. Nodes of different versions use them, so paths and field names must not change.
+// The routes. Nodes of different versions use them, so paths and field names must not change.
 const (
 	// PathLeader is the prefix of a node's requests to the leader. Other managers forward them.
 	PathLeader  = "/image/v1/leader/"

@@ -154,14 +154,14 @@ func TestWithoutALeader(t *testing.T) {
 		// A new leader goes by the tasks, and asks no node of an older version.
 		s.electLeader()
 		s.nodes["b"].has.Store(true)
-		change(s.records, "b", func(n *cluster.Node) { n.Level = cluster.Level3 })
+		change(s.records, "b", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
 		for _, id := range []string{"web.a", "web.b"} {
 			change(s.records, id, func(t *cluster.Task) { t.RunningAt = time.Now() })
 		}
 
 		s.wantText(s.nodes["c"].fetch(pinnedApp), "from a")
 		if s.nodes["b"].isListening() {
-			t.Error("the older node was granted a fetch")
+			t.Error("the node that is down was granted a fetch")
 		}
 	})
 }

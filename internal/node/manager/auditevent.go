@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"time"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
@@ -20,10 +19,10 @@ const (
 )
 
 // RecordEvent has the leader add an entry to the audit log, unless the log has enough of its kind. It only logs a
-// failure, since an admin needs the swarm's keys most when the swarm is broken. An older leader lacks the route.
+// failure, since an admin needs the swarm's keys most when the swarm is broken.
 func (m *Manager) RecordEvent(ctx context.Context, event audit.Limited) {
 	snap := m.store.Snapshot()
-	if event.Room(snap) == 0 || !m.HasLeader() || (!m.raft.IsLeader() && !snap.ManagersSupport(cluster.Level8)) {
+	if event.Room(snap) == 0 || !m.HasLeader() {
 		return
 	}
 

@@ -34,7 +34,7 @@ func (m *Manager) Bootstrap(ctx context.Context, seed SwarmSeed) error {
 		return fmt.Errorf("becoming the leader of the new swarm: %w", err)
 	}
 
-	s := &cluster.Swarm{Epoch: 1, Level: cluster.Level1, FounderLevel: cluster.Level}
+	s := &cluster.Swarm{Epoch: 1, Level: cluster.Level}
 	s.ID = m.cfg.SwarmID
 	s.TLSInfo = m.cfg.Identity.Get().TLSInfo()
 	s.DefaultAddrPool = seed.Request.DefaultAddrPool
@@ -54,7 +54,6 @@ func (m *Manager) Bootstrap(ctx context.Context, seed SwarmSeed) error {
 
 	ingress := control.NewIngress(seed.IngressSubnet, s.ID)
 	if s.Encrypts() {
-		s.Level = cluster.Level4 // an older manager would create plain networks
 		self.Encryption = seed.Encryption
 		ingress.Encrypt()
 	}

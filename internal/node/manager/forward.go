@@ -7,8 +7,6 @@ import (
 	"net/http/httputil"
 	"strings"
 
-	"github.com/containerd/errdefs"
-
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control"
@@ -39,16 +37,24 @@ func (m *Manager) serveWriteAttempt(local http.Handler, w http.ResponseWriter, r
 
 	m.ensureEvents(r.Context())
 	if m.raft.IsLeader() {
-		local.ServeHTTP(w, r)
+		m.serveAsLeader(local, w, r)
 		return
 	}
 
-	if err := checkServiceLevel(m.store.Snapshot(), r); err != nil {
-		rpc.Respond(w, nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())) // the status that a leader gives
+	if err := m.checkLeaderLevel(); err != nil {
+		rpc.RespondUnavailable(w, err.Error())
 		return
 	}
 
 	m.leaderProxy().ServeHTTP(w, r)
+}
+
+func (m *Manager) serveAsLeader(api http.Handler, w http.ResponseWriter, r *http.Request) {
+	if err := m.migrator.open(r.Context()); err != nil {
+		rpc.RespondUnavailable(w, err.Error())
+		return
+	}
+	api.ServeHTTP(w, r)
 }
 
 // leaderProxy returns a proxy to the leader's Engine API.
@@ -56,7 +62,7 @@ func (m *Manager) leaderProxy() http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host = "http", "leader"
-			p.Out.URL.Path, p.Out.URL.RawPath = apiPrefix+pathForLeader(p.In), ""
+			p.Out.URL.Path, p.Out.URL.RawPath = apiPrefix+p.In.URL.Path, ""
 			p.Out.Host = "leader"
 			once.SetHeader(p.Out)
 			roles.SetHeader(p.Out)
@@ -69,20 +75,8 @@ func (m *Manager) leaderProxy() http.Handler {
 	}
 }
 
-// pathForLeader returns the path under which leaders of all versions accept r. Those of 0.2.0 refuse a read with an
-// API version, which means nothing to the reads that are forwarded: they are all Shoal's own.
-func pathForLeader(r *http.Request) string {
-	if r.Method == http.MethodGet {
-		return httpapi.WithoutVersion(r.URL.Path)
-	}
-	return r.URL.Path
-}
-
-// A leader refuses a write that it does not know with one of these texts, depending on its version.
-const (
-	notASwarmWrite       = "only swarm writes may be forwarded"
-	notASwarmWriteLevel1 = "only changes of the swarm are forwarded"
-)
+// notASwarmWrite is how a leader refuses a write that it does not know.
+const notASwarmWrite = "only swarm writes may be forwarded"
 
 // readLeaderResponse buffers a response, so that a truncated one counts as an unknown outcome. It explains the refusal
 // of a leader that is too old for the request.
@@ -91,7 +85,7 @@ func readLeaderResponse(resp *http.Response) error {
 	_ = resp.Body.Close()
 
 	text := string(bytes.TrimSpace(body))
-	if resp.StatusCode == http.StatusForbidden && (text == notASwarmWrite || text == notASwarmWriteLevel1) {
+	if resp.StatusCode == http.StatusForbidden && text == notASwarmWrite {
 		resp.StatusCode = http.StatusNotImplemented
 		resp.Header = http.Header{"Content-Type": {"application/json"}}
 		body = []byte(`{"message":"the swarm's leader runs a version of Shoal that is too old for this: ` +
@@ -123,5 +117,5 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 
 	m.ensureEvents(r.Context())
 	r = r.WithContext(control.WithCalledManager(r.Context(), p.NodeID))
-	m.cfg.API.ServeHTTP(w, roles.AdoptHeader(once.AdoptHeader(r), m.store.Snapshot))
+	m.serveAsLeader(m.cfg.API, w, roles.AdoptHeader(once.AdoptHeader(r), m.store.Snapshot))
 }

@@ -157,7 +157,7 @@ func assessHealth(
 	h := &shoalapi.SwarmHealth{Reasons: []string{}, Managers: []shoalapi.ManagerHealth{}}
 	if s := snap.Swarm(); s != nil {
 		h.Epoch = cluster.EpochNumber(s.Epoch)
-		h.Level = s.FeatureLevel()
+		h.Level = s.Level
 	}
 
 	var newest uint64

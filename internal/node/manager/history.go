@@ -32,9 +32,6 @@ const (
 	maxNodeQueryResult = 32 << 20 // bytes
 )
 
-// errNodeTooOld explains why a node of feature level 1 is missing from a result.
-var errNodeTooOld = errors.New("its version of Shoal keeps no history: upgrade it")
-
 // Metrics answers a query from this manager's history or, for tasks, from the nodes'. It needs no leader. The result
 // has only what the person in ctx sees.
 func (m *Manager) Metrics(ctx context.Context, q usage.Query) (*usage.Result, error) {
@@ -84,7 +81,7 @@ func (m *Manager) findMissing(q usage.Query, end time.Time) []usage.Missing {
 	return missing
 }
 
-// silentNodes returns the nodes that are too old to report and, with isPresent, all others without a report.
+// silentNodes returns the nodes without a report if the query is about the present.
 func (m *Manager) silentNodes(q usage.Query, isPresent bool) []usage.Missing {
 	reports := m.usage.currentReports()
 
@@ -93,8 +90,6 @@ func (m *Manager) silentNodes(q usage.Query, isPresent bool) []usage.Missing {
 		why := ""
 		switch {
 		case q.Of == usage.Nodes && !q.Matches(nodeSubject(n)):
-		case n.FeatureLevel() < cluster.Level2:
-			why = errNodeTooOld.Error()
 		case !isPresent:
 		case n.Status.State == swarm.NodeStateDown:
 			why = "it is down"
@@ -145,9 +140,6 @@ func (m *Manager) queryNodes(ctx context.Context, q usage.Query, res *usage.Resu
 }
 
 func (m *Manager) queryNode(ctx context.Context, n *cluster.Node, q usage.Query) (found []usage.Series, err error) {
-	if n.FeatureLevel() < cluster.Level2 {
-		return nil, errNodeTooOld
-	}
 	if n.Status.State == swarm.NodeStateDown {
 		return nil, errors.New("it is down")
 	}

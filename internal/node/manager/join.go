@@ -174,7 +174,7 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 		}
 
 		role := permit.role
-		if err := checkFeatureLevel(s, role, req.Level); err != nil {
+		if err := checkJoinLevel(s, role, req.Description.Hostname, req.Level); err != nil {
 			return err
 		}
 		if cause := m.cfg.SingleNodeCause; cause != nil {
@@ -186,7 +186,7 @@ func (m *Manager) registerNode(ctx context.Context, req *rpc.JoinRequest) (*rpc.
 		if err != nil {
 			return err
 		}
-		if req.Router.IsValid() && role == swarm.NodeRoleWorker && tx.ManagersSupport(cluster.Level5) {
+		if req.Router.IsValid() && role == swarm.NodeRoleWorker {
 			node.Uplink.NAT.Outer = req.Router // so that nobody promotes it before its first report
 		}
 

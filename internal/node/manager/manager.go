@@ -29,6 +29,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/api/console/team"
@@ -171,6 +172,7 @@ type Manager struct {
 	runner   atomic.Pointer[reconcile.Runner]  // nil unless this manager leads
 	canaries atomic.Pointer[canaryscore.Board] // nil unless this manager leads
 	synced   atomic.Bool                       // a read barrier has succeeded since Open
+	migrator *migrator
 	outage   atomic.Pointer[cluster.AlertInfo] // see [Manager.reportOutage]
 
 	events     atomic.Pointer[store.Watcher] // nil until watchForEvents is called
@@ -201,7 +203,9 @@ func Open(cfg Config) (*Manager, error) {
 	m.team = m.newTeamServer()
 	m.floating = &floating.Keeper{Host: cfg.Floating, Role: m.floatingRole, Log: cfg.Log}
 
+	m.migrator = &migrator{manager: m, turn: semaphore.NewWeighted(1)}
 	m.backend = &control.Manager{
+		Migrations:       m.migrator,
 		NodeID:           cfg.NodeID,
 		Store:            m.store,
 		UsageReports:     m.UsageReports,
@@ -298,7 +302,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	group.Go(func() error { return m.team.Run(ctx) })
 	group.Go(func() error { return m.watchLeadership(ctx) })
 	group.Go(func() error { return m.enforceAccess(ctx) })
-	group.Go(func() error { return m.watchFeatureLevel(ctx) })
+	group.Go(func() error { return m.watchLevel(ctx) })
 	group.Go(func() error { return m.watchMajority(ctx) })
 	group.Go(func() error { return m.syncRetention(ctx) })
 	group.Go(func() error { return m.syncAddress(ctx) })

@@ -43,6 +43,7 @@ func (m *Manager) watchLeadership(ctx context.Context) error {
 				return nil
 			}
 
+			m.migrator.isDone.Store(false)
 			m.log.Info("swarm leadership changed", "node", m.cfg.NodeID, "leading", leading)
 			if leading && m.successor.Load() == nil {
 				stop = startTerm(ctx, m.takeOver, m.leaderJobs())
@@ -134,6 +135,15 @@ func (m *Manager) takeOver(ctx context.Context) error {
 	// Plans must be based on every write that the previous leader acknowledged.
 	if err := m.catchUp(ctx); err != nil {
 		return err
+	}
+
+	for err := m.migrator.open(ctx); err != nil; err = m.migrator.open(ctx) {
+		if ctx.Err() != nil {
+			return err
+		}
+
+		m.log.Error("the leader cannot start its work, and tries again", "error", err)
+		_ = wait.Sleep(ctx, time.Second)
 	}
 
 	m.synced.Store(true)

@@ -84,11 +84,8 @@ func listEndpoints(snap *store.Snapshot) (endpoints []shoalapi.PublicEndpoint) {
 }
 
 func (m *Manager) fetchPortReport(ctx context.Context, n *cluster.Node) (report rpc.PortReport, err error) {
-	switch {
-	case n.Status.State == swarm.NodeStateDown:
+	if n.Status.State == swarm.NodeStateDown {
 		return report, errors.New("it is down")
-	case n.FeatureLevel() < cluster.Level5:
-		return report, errors.New("it opens no port with an IP allowlist until you run 'shoal upgrade'")
 	}
 
 	transport, err := m.Reach(ctx, n.ID)
@@ -128,7 +125,7 @@ func newPortTable(snap *store.Snapshot) *portTable {
 	edge, console := snap.Edge(), snap.Console()
 	for n := range store.List[*cluster.Node](snap) {
 		t.names[n.ID] = n.Description.Hostname
-		if edge != nil && edge.Spec.RunsOn(n) {
+		if edge != nil && edge.Spec.Selects(n) {
 			for _, port := range cluster.EdgePorts() {
 				t.add(portUse{port: port, owner: "(edge)", from: edge.Spec.From}, n.ID)
 			}

@@ -24,7 +24,7 @@ func TestAStacksHomeIsUpAndHasRoom(t *testing.T) {
 			"down":    func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown },
 			"demoted": func(n *cluster.Node) { n.Spec.Role = swarm.NodeRoleWorker },
 		} {
-			n := &cluster.Node{}
+			n := &cluster.Node{Level: cluster.Level}
 			n.ID, n.Spec.Role, n.Status.State = id, swarm.NodeRoleManager, swarm.NodeStateReady
 			change(n)
 			tx.Write(store.Create(n))

@@ -73,9 +73,9 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 	s := store.New()
 	store.NewLocal(s)
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
-		tx.Write(store.Create(&cluster.Swarm{}))
+		tx.Write(store.Create(&cluster.Swarm{Level: cluster.Level}))
 		for _, n := range []string{"m1", "m2", "w1", "w2"} {
-			node := &cluster.Node{}
+			node := &cluster.Node{Level: cluster.Level}
 			node.ID, node.Spec.Role = n, swarm.NodeRoleWorker
 			if n[0] == 'm' {
 				node.Spec.Role = swarm.NodeRoleManager

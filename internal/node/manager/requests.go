@@ -172,7 +172,7 @@ func edgeNodes(snap *store.Snapshot) (nodes []*cluster.Node) {
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		if edge.Spec.RunsOn(n) {
+		if edge.Spec.Selects(n) {
 			nodes = append(nodes, n)
 		}
 	}
@@ -181,7 +181,7 @@ func edgeNodes(snap *store.Snapshot) (nodes []*cluster.Node) {
 
 // restrictEdgeCounts drops the counts of a node that should have no edge, and those of unknown services.
 func restrictEdgeCounts(r *usage.Report, snap *store.Snapshot, node *cluster.Node) {
-	if edge := snap.Edge(); edge == nil || !edge.Spec.RunsOn(node) {
+	if edge := snap.Edge(); edge == nil || !edge.Spec.Selects(node) {
 		r.Edge = nil
 	}
 	if r.Edge == nil {

@@ -120,7 +120,7 @@ func newEdgeRecords(t *testing.T) *store.Snapshot {
 func TestOnlyEdgesReportRequests(t *testing.T) {
 	snap := newEdgeRecords(t)
 	for id, want := range map[string]int{"edge": 1, "worker": -1} {
-		node := &cluster.Node{Level: cluster.Level4}
+		node := &cluster.Node{Level: cluster.Level}
 		node.ID = id
 		r := usage.Report{Edge: &usage.EdgeCounts{Tallies: []usage.Tally{
 			{ServiceID: "s", Version: "3f9a1c"}, {ServiceID: "s", Version: "\x1b[2J"}, {ServiceID: "unknown"},
@@ -156,7 +156,7 @@ func TestAReportCannotFillAManager(t *testing.T) {
 		t.Errorf("got %d tallies, want %d", got, usage.MaxTallies)
 	}
 
-	node := &cluster.Node{Level: cluster.Level4}
+	node := &cluster.Node{Level: cluster.Level}
 	node.ID = "edge"
 	restrictReport(&r, snap, node, time.Now())
 

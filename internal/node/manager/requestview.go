@@ -116,8 +116,7 @@ func newFigures(tasks int, r usage.Requests, sums *usage.RequestSums) shoalapi.R
 	}
 }
 
-// silentEdges returns the nodes whose edges are too old to count and, with isPresent, all others that are missing from
-// the latest round.
+// silentEdges returns the nodes whose edges are missing from the latest round, if the query is about the present.
 func (m *Manager) silentEdges(snap *store.Snapshot, isPresent bool) []usage.Missing {
 	counted := m.usage.requests.countedEdges()
 	reports := m.usage.currentReports()
@@ -126,8 +125,6 @@ func (m *Manager) silentEdges(snap *store.Snapshot, isPresent bool) []usage.Miss
 	for _, n := range edgeNodes(snap) {
 		why := ""
 		switch report := reports[n.ID]; {
-		case n.FeatureLevel() < cluster.Level4:
-			why = "its version of Shoal counts no requests: upgrade it"
 		case !isPresent || counted[n.ID]:
 		case n.Status.State == swarm.NodeStateDown:
 			why = "it is down"
@@ -135,8 +132,6 @@ func (m *Manager) silentEdges(snap *store.Snapshot, isPresent bool) []usage.Miss
 			why = "its latest report has not reached this manager"
 		case report.Edge != nil:
 			why = "this manager has had only one report of it"
-		case !snap.ManagersSupport(cluster.Level4):
-			why = "an older manager passes no requests on: upgrade all managers"
 		default:
 			why = "its edge gave no counts: see 'shoal edge ls'"
 		}

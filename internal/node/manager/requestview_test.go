@@ -19,8 +19,8 @@ import (
 // newCountingManager returns a manager of the stacks shop and blog, with an edge on the nodes new and old.
 func newCountingManager(t *testing.T) (m *Manager, sw *plantest.Swarm, version string) {
 	sw = plantest.New(t)
-	sw.Node("new", func(n *cluster.Node) { n.Level = cluster.Level4 })
-	sw.Node("old", func(n *cluster.Node) { n.Level = cluster.Level3 })
+	sw.Node("new")
+	sw.Node("silent")
 	edge := &cluster.Edge{ID: cluster.SingletonID, Enabled: true}
 	edge.Spec.Constraints = []string{"node.id!=none"}
 	sw.Put(edge)
@@ -72,8 +72,8 @@ func TestRequestsByRole(t *testing.T) {
 		if strings.Join(got, ", ") != want {
 			t.Errorf("%s: got %q, want %q", grant, got, want)
 		}
-		if len(res.Missing) != 1 || !strings.Contains(res.Missing[0].Why, "counts no requests") {
-			t.Errorf("%s: missing %v, want the old edge", grant, res.Missing)
+		if len(res.Missing) != 1 || !strings.Contains(res.Missing[0].Why, "has not reached") {
+			t.Errorf("%s: missing %v, want the silent edge", grant, res.Missing)
 		}
 	}
 }

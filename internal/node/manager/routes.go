@@ -20,7 +20,6 @@ import (
 // Endpoints that only managers call. All take a POST; see package rpc for the others.
 const (
 	pathVoter     = "/manager/v1/voter"      // voterRequest
-	pathLevel     = "/manager/v1/level"      // levelRequest
 	pathNetwork   = "/manager/v1/network"    // NetworkChange
 	pathReadIndex = "/manager/v1/read-index" // returns the log index that a consistent read must wait for
 )
@@ -47,7 +46,6 @@ func (m *Manager) routes() http.Handler {
 	mux.Handle("POST "+rpc.PathIssue, m.managersOnly(m.handleIssue))
 	mux.Handle("POST "+rpc.PathReissue, m.managersOnly(m.handleReissue))
 	mux.Handle("POST "+rpc.PathReadmitForwarded, m.managersOnly(m.handleForwardedReadmit))
-	mux.Handle("POST "+pathLevel, m.managersOnly(m.handleLevel))
 	mux.Handle("POST "+pathVoter, m.managersOnly(m.handleVoter))
 	mux.Handle("POST "+pathAddress, m.managersOnly(m.handleAddress))
 	mux.Handle("POST "+pathMoved, m.managersOnly(m.handleMoved))

@@ -47,7 +47,7 @@ func TestOnlyChangesOfTheSwarmAreForwarded(t *testing.T) {
 }
 
 func TestTokensMakeRoles(t *testing.T) {
-	s := &cluster.Swarm{}
+	s := &cluster.Swarm{Level: cluster.Level}
 	s.JoinTokens = swarm.JoinTokens{Worker: "SWMTKN-1-a-w", Manager: "SWMTKN-1-a-m"}
 	for token, want := range map[string]swarm.NodeRole{"SWMTKN-1-a-w": "worker", "SWMTKN-1-a-m": "manager", "": "", "SWMTKN-1-a": ""} {
 		role, err := roleForToken(s, token)
@@ -106,6 +106,7 @@ func TestANodeJoinsOnce(t *testing.T) {
 			Token:         m.store.Snapshot().Swarm().JoinTokens.Worker,
 			AdvertiseAddr: "198.51.100.9:2377",
 			CSR:           newCSR(t),
+			Level:         cluster.Level,
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -124,7 +125,7 @@ func TestANodeJoinsOnce(t *testing.T) {
 func TestARemovedNodeIsNotAdmitted(t *testing.T) {
 	s := store.New()
 	store.NewLocal(s)
-	worker := &cluster.Node{}
+	worker := &cluster.Node{Level: cluster.Level}
 	worker.ID, worker.Spec.Role = "w", swarm.NodeRoleWorker
 	if _, err := s.Update(t.Context(), func(tx *store.Tx) error {
 		tx.Write(store.Create(worker))

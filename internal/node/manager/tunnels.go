@@ -97,8 +97,6 @@ func tunnelObstacle(n *cluster.Node, hasTunnels bool) string {
 		return "has no tunnel to try, since the swarm has no ingress network"
 	case n.Status.State == swarm.NodeStateDown, n.IsStopped():
 		return fmt.Sprintf("is %s", n.Status.State)
-	case n.FeatureLevel() < cluster.Level4:
-		return "runs an older version of Shoal"
 	case !n.TunnelAddr().IsValid():
 		return "has no data path address yet"
 	}

@@ -18,13 +18,12 @@ import (
 
 func TestTunnelObstacle(t *testing.T) {
 	for want, change := range map[string]func(*cluster.Node){
-		"":                               func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain },
-		"is down":                        func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown },
-		"is disconnected":                func(n *cluster.Node) { n.Status.State = swarm.NodeStateDisconnected },
-		"runs an older version of Shoal": func(n *cluster.Node) { n.Level = cluster.Level3 },
-		"has no data path address yet":   func(n *cluster.Node) { n.DataPathAddr = netip.Addr{} },
+		"":                             func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain },
+		"is down":                      func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown },
+		"is disconnected":              func(n *cluster.Node) { n.Status.State = swarm.NodeStateDisconnected },
+		"has no data path address yet": func(n *cluster.Node) { n.DataPathAddr = netip.Addr{} },
 	} {
-		n := &cluster.Node{Level: cluster.Level4, DataPathAddr: netip.MustParseAddr("192.0.2.1")}
+		n := &cluster.Node{Level: cluster.Level, DataPathAddr: netip.MustParseAddr("192.0.2.1")}
 		change(n)
 		if got := tunnelObstacle(n, true); got != want {
 			t.Errorf("got %q, want %q", got, want)

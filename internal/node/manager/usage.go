@@ -197,8 +197,8 @@ func (m *Manager) fetchReports(ctx context.Context) (reports map[string]*nodeRep
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for _, p := range m.Managers() {
-		n, ok := store.Get[*cluster.Node](m.store.Snapshot(), p.NodeID)
-		if !ok || n.FeatureLevel() < cluster.Level2 || p.NodeID == m.cfg.NodeID {
+		_, ok := m.store.Snapshot().Node(p.NodeID)
+		if !ok || p.NodeID == m.cfg.NodeID {
 			continue
 		}
 

@@ -21,8 +21,8 @@ func ChooseEdge(snap *store.Snapshot, stack, senderID, managerID string) (nodeID
 
 	edge := snap.Edge()
 	for n := range store.List[*cluster.Node](snap) {
-		hasEdge := edge != nil && edge.Spec.RunsOn(n)
-		takesCalls := n.Status.State == swarm.NodeStateReady && n.FeatureLevel() >= cluster.Level6
+		hasEdge := edge != nil && edge.Spec.Selects(n)
+		takesCalls := n.Status.State == swarm.NodeStateReady
 		if hasEdge && takesCalls && nodeID != managerID {
 			nodeID = n.ID
 		}

@@ -21,7 +21,7 @@ const (
 	PathAttach  = "/manager/v1/attach"  // AttachRequest
 )
 
-// The endpoints of the metrics history take a POST, and belong to feature level 2.
+// The endpoints of the metrics history take a POST.
 const (
 	// PathUsage is served by managers. It takes a node's usage.Report.
 	PathUsage = "/manager/v1/usage"
@@ -32,7 +32,7 @@ const (
 // PathNetworkReport is served by every node, to managers only. A POST returns a [NetworkReport].
 const PathNetworkReport = shoalapi.Prefix + "/network"
 
-// PathPortReport is served by nodes from feature level 5 on, to managers only. A POST returns a [PortReport].
+// PathPortReport is served by nodes to managers only. A POST returns a [PortReport].
 const PathPortReport = shoalapi.Prefix + "/port-report"
 
 // PortReport holds what only a node knows of its ports.
@@ -47,7 +47,7 @@ type OwnPort struct {
 	Owner, At string
 }
 
-// PathEdgeHealth is served by nodes from feature level 2 on, to managers only. A POST returns an edge.Health.
+// PathEdgeHealth is served by nodes to managers only. A POST returns an edge.Health.
 const PathEdgeHealth = shoalapi.Prefix + "/edge-health"
 
 // PathDescribeImage asks a node what it has of the image with the given reference: an [engine.StoredImage].
@@ -68,7 +68,7 @@ type JoinRequest struct {
 	AdvertiseAddr string
 	DataPathAddr  netip.Addr `json:"DataPathAddr,omitzero"`
 	Description   swarm.NodeDescription
-	// Level is the highest feature level that the node supports.
+	// Level is the cluster.Level of the node's release.
 	Level int
 	// Addrs are the host's own addresses, from level 5.
 	Addrs []netip.Addr `json:",omitempty"`

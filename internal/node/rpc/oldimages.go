@@ -1,6 +1,6 @@
 package rpc
 
-// PathOldImages is served by managers of feature level 6. It takes up to [MaxImageIDs] image IDs, and returns those
+// PathOldImages is served by managers. It takes up to [MaxImageIDs] image IDs, and returns those
 // that nothing in the cluster state names.
 const PathOldImages = "/manager/v1/old-images"
 

@@ -2,7 +2,7 @@ package rpc
 
 import "shoal.dev/shoal/internal/cluster/shoalapi"
 
-// The endpoints of the check of tunnels take a POST, and belong to feature level 4.
+// The endpoints of the check of tunnels take a POST.
 const (
 	// PathTunnelWatch and PathTunnelSend are served by every node, to managers only. They take a tunnelcheck.Request;
 	// see tunnelcheck.Nodes.

@@ -19,9 +19,9 @@ const (
 	recheckInterval = 5 * time.Minute
 )
 
-// isWatched reports whether the leader probes a repository's protections. Older managers cannot store the result.
+// isWatched reports whether the leader probes a repository's protections.
 func isWatched(snap *store.Snapshot, p *cluster.BackupPlace) bool {
-	return restic.MayHaveProtections(snap.BackupAccess(p)) && snap.ManagersSupport(cluster.Level7)
+	return restic.MayHaveProtections(snap.BackupAccess(p))
 }
 
 // watchProtections keeps a repository's [cluster.BackupPlace.Protections] current, until ctx is done or it is no

@@ -57,7 +57,7 @@ func TestJob(t *testing.T) {
 		s, places := plantest.New(t), &fakePlaces{}
 		s.Store.SetClock(time.Now)
 		s.Put(&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "far"}, Cover: cluster.BackupCover{Records: true}})
-		s.Node("node", func(n *cluster.Node) { n.Level = cluster.Level })
+		s.Node("node")
 		go Job{Store: s.Store, Places: places, Log: slog.New(slog.DiscardHandler)}.Run(t.Context())
 
 		wantWithin := func(d time.Duration, want string, thenFail error) {

@@ -25,11 +25,6 @@ func describeLackOfBackups(snap *store.Snapshot, v *cluster.Volume, now time.Tim
 		return ""
 	}
 
-	home, _ := store.Get[*cluster.Node](snap, v.Home)
-	if err := CheckVersion(home); err != nil {
-		return "gets no backups: " + err.Error()
-	}
-
 	if straying := describeStraying(snap, v); straying != "" {
 		return straying
 	}

@@ -27,7 +27,7 @@ func findOnlyData(namesakes []*cluster.Volume) *cluster.Volume {
 
 // mayBorrow reports whether a service takes a foreign volume that is the only one of its name.
 func mayBorrow(snap *store.Snapshot, v *cluster.Volume, svc *cluster.Service) bool {
-	if !cluster.BehaviorOf(svc.Spec.Labels).SharesVolumes || snap.PreviewOf(svc) != nil {
+	if !cluster.IsComposeMode(svc.Spec.Labels) || snap.PreviewOf(svc) != nil {
 		return false
 	}
 

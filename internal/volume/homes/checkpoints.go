@@ -96,10 +96,8 @@ func EvictCheckpoints(snap *store.Snapshot, v *cluster.Volume, isDefault bool) {
 // record keeps the cause for the stack's history.
 func DeleteCheckpointEarly(snap *store.Snapshot, v *cluster.Volume, c cluster.Checkpoint, cause string) {
 	v.Checkpoints = slices.DeleteFunc(v.Checkpoints, func(other cluster.Checkpoint) bool { return other.ID == c.ID })
-	if snap.ManagersSupport(cluster.Level8) {
-		all := append(v.DeletedCheckpoints, c.AsDeleted(cause))
-		v.DeletedCheckpoints = all[max(0, len(all)-maxDeletedCheckpoints):]
-	}
+	all := append(v.DeletedCheckpoints, c.AsDeleted(cause))
+	v.DeletedCheckpoints = all[max(0, len(all)-maxDeletedCheckpoints):]
 }
 
 // IsTooLargeForDefault reports whether a volume's next checkpoint is known to copy more than a default one may.

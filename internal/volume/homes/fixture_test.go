@@ -24,9 +24,9 @@ type (
 // newWorld returns a swarm of the nodes a, b and c, with a service db of the stack shop that mounts the volume data.
 func newWorld(t *testing.T) world {
 	w := world{plantest.New(t)}
-	w.Put(&cluster.Swarm{Level: cluster.Level3})
+	w.Put(&cluster.Swarm{Level: cluster.Level})
 	for _, id := range []string{"a", "b", "c"} {
-		w.Node(id, func(n *cluster.Node) { n.Level, n.Description.Hostname = cluster.Level3, id })
+		w.Node(id, func(n *cluster.Node) { n.Level, n.Description.Hostname = cluster.Level, id })
 	}
 
 	w.deploy("db")

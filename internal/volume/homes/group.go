@@ -94,9 +94,6 @@ func (g *Group) CheckSource() error {
 	}
 
 	home, _ := store.Get[*cluster.Node](snap, g.Home())
-	if err := CheckVersion(home); err != nil {
-		return err
-	}
 	if home.Spec.Availability == swarm.NodeAvailabilityDrain {
 		return nil // all its tasks stop anyway
 	}
@@ -121,14 +118,6 @@ func (g *Group) CheckTasks() error {
 		}
 	}
 
-	return nil
-}
-
-// CheckVersion returns an error if the node's version cannot copy volumes.
-func CheckVersion(n *cluster.Node) error {
-	if n.FeatureLevel() < cluster.Level3 {
-		return fmt.Errorf("%s needs a newer version of Shoal", n.Description.Hostname)
-	}
 	return nil
 }
 
@@ -180,7 +169,7 @@ func (g *Group) CheckVacancy(n *cluster.Node) error {
 		}
 	}
 
-	return CheckVersion(n)
+	return nil
 }
 
 // Begin returns the changes that start a move of the volumes, which must have passed [Group.CheckIdle]. Later checks

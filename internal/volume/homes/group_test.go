@@ -36,7 +36,6 @@ func TestVolumesThatShareTasksAreOneGroup(t *testing.T) {
 }
 
 func TestWhyAMoveFromAToBIsRefused(t *testing.T) {
-	older := func(n *cluster.Node) { n.Level = cluster.Level2 }
 	neverRestarts := func(task *cluster.Task) {
 		task.Spec.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
 	}
@@ -50,7 +49,6 @@ func TestWhyAMoveFromAToBIsRefused(t *testing.T) {
 			func(w world) { w.changeVolume("a:data", movingTo("c", cluster.StepCopying)) }, "already moving to c"},
 
 		"a is down":    {func(w world) { w.setDown("a") }, "is on a, which is down"},
-		"a is older":   {func(w world) { w.changeNode("a", older) }, "a needs a newer version"},
 		"it is on NFS": {func(w world) { w.changeVolume("a:data", external) }, "was created with options"},
 		"a task would not stop": {
 			func(w world) { w.deploy("cache", dataAny); w.run("cache", 1, "a") }, "does not have --data follow"},
@@ -59,7 +57,6 @@ func TestWhyAMoveFromAToBIsRefused(t *testing.T) {
 		"a task would not start": {func(w world) { w.run("db", 1, "a", neverRestarts) }, "would not start again"},
 
 		"b is down":    {func(w world) { w.setDown("b") }, "b is down"},
-		"b is older":   {func(w world) { w.changeNode("b", older) }, "b needs a newer version"},
 		"b is drained": {func(w world) { w.drain("b") }, "the availability of b is drain"},
 		"b is full": {
 			func(w world) { w.changeNode("b", func(n *cluster.Node) { n.DiskFull = 97 }) }, "is 97% full"},

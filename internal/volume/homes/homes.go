@@ -117,13 +117,6 @@ func IsLost(snap *store.Snapshot, v *cluster.Volume) bool {
 	return !IsUpFor(snap, v.Home, v.ID) || v.HomeReport().Missing
 }
 
-// EnforcesLease reports whether the home stops writing when its lease runs out. One that was downgraded starts
-// containers without asking, whatever it has confirmed before.
-func EnforcesLease(snap *store.Snapshot, v *cluster.Volume) bool {
-	home, member := store.Get[*cluster.Node](snap, v.Home)
-	return v.IsLeased() && (!member || CheckVersion(home) == nil)
-}
-
 // IsProtected reports whether the data may exist although its home lacks it, so that only a user may give it up.
 func IsProtected(v *cluster.Volume) bool {
 	return v.Settings.Copies > 0 || len(v.CopyOn) > 0 || v.Settings.Backup.Place != "" || awaitsRestore(v) ||

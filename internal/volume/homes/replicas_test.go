@@ -15,7 +15,7 @@ import (
 // newReplicas returns a swarm of three nodes, in which db has a running task on each of the first ones.
 func newReplicas(t *testing.T, running int, source string, change func(*cluster.Service)) *plantest.Swarm {
 	s := plantest.New(t)
-	s.Put(&cluster.Swarm{Level: cluster.Level3})
+	s.Put(&cluster.Swarm{Level: cluster.Level})
 	s.Service("db", uint64(running), func(v *cluster.Service) {
 		v.DefaultData = cluster.DataFollow
 		v.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: source}}

@@ -20,7 +20,7 @@ const maxNamedServices = 3
 
 // SharesFiles reports whether all replicas of a service use one volume of each name, and therefore run on one node.
 func (m *Map) SharesFiles(svc *cluster.Service) bool {
-	return cluster.BehaviorOf(svc.Spec.Labels).SharesVolumes && m.explainSeparateData(svc) == ""
+	return cluster.IsComposeMode(svc.Spec.Labels) && m.explainSeparateData(svc) == ""
 }
 
 // explainSeparateData returns why each node has its own volumes for a service, or "" if there is no such reason.
@@ -114,7 +114,7 @@ func hasSeveralTasks(svc *cluster.Service) bool {
 
 // DescribeSharing returns a plan's notes on which of a service's tasks see the same files, and so run on one node.
 func (m *Map) DescribeSharing(svc *cluster.Service) []string {
-	if !cluster.BehaviorOf(svc.Spec.Labels).SharesVolumes {
+	if !cluster.IsComposeMode(svc.Spec.Labels) {
 		return nil
 	}
 	return append(m.describeReplicas(svc), m.describeNeighbors(svc)...)

@@ -60,7 +60,7 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 		Size:     v.HomeReport().Size,
 		Settings: v.Settings,
 		Lost:     IsLost(snap, v),
-		MayWrite: !IsUpFor(snap, v.Home, v.ID) && !EnforcesLease(snap, v),
+		MayWrite: !IsUpFor(snap, v.Home, v.ID) && !v.IsLeased(),
 		UsedBy:   []string{},
 		Copies:   []cluster.CopyStatus{},
 		Aside:    describeAside(snap, v),
@@ -184,14 +184,6 @@ func MustMove(snap *store.Snapshot, v *cluster.Volume) bool {
 
 // describeLackOfCopies returns why the volume has fewer fresh copies than it should, or "".
 func describeLackOfCopies(snap *store.Snapshot, v *cluster.Volume, now time.Time) string {
-	home, _ := store.Get[*cluster.Node](snap, v.Home)
-	switch err := CheckVersion(home); {
-	case err != nil && v.IsLeased():
-		return "has lost its lease, which freezes its containers: " + err.Error()
-	case err != nil && v.Settings.Copies > 0:
-		return "has no replica: " + err.Error()
-	}
-
 	if len(v.CopyOn) < v.Settings.Copies {
 		return fmt.Sprintf("has %d of %d replicas: no other node can keep one", len(v.CopyOn), v.Settings.Copies)
 	}

@@ -104,8 +104,8 @@ func (p *puller) describeCheckpoint(ctx context.Context, conn http.RoundTripper,
 	if err := json.NewDecoder(io.LimitReader(body, maxDescriptionBytes)).Decode(&d); err != nil {
 		return nil, err
 	}
-	if d.Checkpoint == nil { // a version before 0.6 would serve the volume's present data instead
-		return nil, errors.New("the primary node no longer has it, or needs a newer version of Shoal")
+	if d.Checkpoint == nil {
+		return nil, errors.New("the primary node no longer has it")
 	}
 	return d.Checkpoint, nil
 }

@@ -30,7 +30,7 @@ type Base struct {
 	Survey io.Reader
 	// Keep names another index that the source should keep, because the copy may roll back to it.
 	Keep string
-	// Allocates asks for the room that files have reserved. The copies of version 0.2.0 would refuse such a pass.
+	// Allocates asks for the room that files have reserved.
 	Allocates bool
 }
 

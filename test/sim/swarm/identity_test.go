@@ -39,8 +39,6 @@ func newReplica(t *testing.T, w *world, spec swarm.ServiceSpec) replica {
 
 func useComposeMode(spec *swarm.ServiceSpec) {
 	spec.Labels[cluster.LabelReading] = "compose"
-	spec.Labels[cluster.LabelCorrections] = cluster.Corrections
-	spec.Labels[cluster.LabelBehavior] = cluster.BehaviorVersion
 }
 
 func (r replica) service() (s swarm.Service) {

@@ -51,7 +51,7 @@ func (w *world) settle() {
 	since := began
 	for time.Since(began) < settleTimeout {
 		w.mu.Lock()
-		if now := w.audit.Index(); now != index {
+		if now := w.audit.LastChange(); now != index {
 			index = now
 			since = time.Now()
 		}
@@ -77,11 +77,11 @@ func (w *world) settle() {
 	w.tracef("settled after %v", time.Since(began).Round(time.Millisecond))
 	w.mu.Lock()
 	w.stats.Slowest = max(w.stats.Slowest, time.Since(began))
-	before := w.audit.Index()
+	before := w.audit.LastChange()
 	w.mu.Unlock()
 	time.Sleep(stablePeriod)
 	w.mu.Lock()
-	after := w.audit.Index()
+	after := w.audit.LastChange()
 	w.mu.Unlock()
 	if after != before {
 		w.failf("a settled swarm wrote %d entries in %v", after-before, stablePeriod)

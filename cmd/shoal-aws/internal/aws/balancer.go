@@ -160,14 +160,10 @@ func (inv *inventory) removeListeners(ctx context.Context, wanted map[int32]list
 
 		if next, isWanted := wanted[port]; isWanted && inv.keepsTargetGroup(next) {
 			in := &elb.ModifyListenerInput{ListenerArn: l.ListenerArn, Protocol: next.protocol}
-			_, err := inv.elb.ModifyListener(ctx, in)
-			if err == nil {
-				continue
-			}
-			if !hasCode(err, "AccessDenied") { // the template of 0.6.0 allows only a new listener
+			if _, err := inv.elb.ModifyListener(ctx, in); err != nil {
 				errs = append(errs, fmt.Errorf("changing the protocols of port %d: %w", port, err))
-				continue
 			}
+			continue
 		}
 
 		if _, err := inv.elb.DeleteListener(ctx, &elb.DeleteListenerInput{ListenerArn: l.ListenerArn}); err != nil {

@@ -26,17 +26,13 @@ func testProtocols(f *fixture) {
 	f.wantError(f.balance("443/tcp"), "port 443", "ModifyListener")
 	step("443/tcp", "443/TCP", 443, "TCP_UDP started 1")
 
-	// The template of 0.6.0 does not allow the change.
-	f.inject("ModifyListener", "AccessDenied")
-	step("443/tcp 443/udp", "443/TCP_UDP", 443, "TCP_UDP started 2")
-
 	step("53/tcp", "53/TCP", 53, "TCP started 1")
 	step("53/tcp 53/udp", "53/TCP_UDP", 53, "TCP_UDP started 1")
 	step("53/tcp", "53/TCP", 53, "TCP_UDP started 1")
 	step("53/tcp", "53/TCP", 53, "TCP_UDP started 1")
 	step("53/udp", "53/UDP", 53, "UDP started 1") // it needs another health check
 
-	// A TCP group, as 0.6.0 has created them, stays.
+	// An existing TCP group stays.
 	f.Edit(func(s *awstest.State) { s.IsDualStack = true })
 	step("443/tcp", "443/TCP", 443, "TCP started 1")
 	f.Edit(func(s *awstest.State) { s.IsDualStack = false })

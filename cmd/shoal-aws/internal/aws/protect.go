@@ -25,7 +25,7 @@ func isSuspended(g types.AutoScalingGroup) bool {
 	return len(active) == 0
 }
 
-// FindHazard implements [cloud.Backend]. It needs only permissions that the template of 0.6.0 has.
+// FindHazard implements [cloud.Backend].
 func (c *Client) FindHazard(ctx context.Context) (string, error) {
 	groups, err := c.listGroups(ctx)
 	if slices.ContainsFunc(groups, func(g types.AutoScalingGroup) bool { return !isSuspended(g) }) {

@@ -127,7 +127,7 @@ func (p *Provider) inspectStack(ctx context.Context, inv *cloud.Inventory, a acc
 
 	inv.Purpose, err = p.findPurpose(ctx, s)
 	if err == nil && !inv.IsBeingRemoved {
-		inv.Hazard, err = p.describeHazard(ctx, a)
+		inv.Hazard = a.describeHazard()
 	}
 	return err
 }
@@ -158,10 +158,7 @@ func (p *Provider) ListSwarms(ctx context.Context) (names []string, err error) {
 		return nil, err
 	}
 	for _, pair := range pairs.KeyPairs {
-		// The key pairs of 0.6.0 have no tag, and the swarm's name only in lower case.
-		keyName := aws.ToString(pair.KeyName)
-		name := cmp.Or(readStackTag(pair.Tags), ownNamePattern.ReplaceAllString(keyName, "$1"))
-		if p.ownName(name) == keyName {
+		if name := readStackTag(pair.Tags); p.ownName(name) == aws.ToString(pair.KeyName) {
 			names = append(names, name)
 		}
 	}
@@ -169,8 +166,6 @@ func (p *Provider) ListSwarms(ctx context.Context) (names []string, err error) {
 	slices.Sort(names)
 	return slices.Compact(names), nil
 }
-
-var ownNamePattern = regexp.MustCompile(`^shoal-(.+)-[0-9a-f]+$`)
 
 func describeStack(name string) cloud.Resource {
 	return cloud.Resource{Description: "the CloudFormation stack " + name + " with its VPC, load balancer and roles"}

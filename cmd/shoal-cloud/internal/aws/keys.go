@@ -8,8 +8,6 @@ import (
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/ec2"
-
-	"shoal.dev/shoal/cmd/internal/cloud"
 )
 
 const (
@@ -50,14 +48,7 @@ func (p *Provider) addKey(ctx context.Context, s *stack, key string, values map[
 		return err
 	}
 
-	switch isPossible, err := p.canUpgrade(ctx, s); {
-	case err != nil:
-		return err
-	case isPossible:
-		values[parameterKeys] = joinKeys(append(keys, trimKey(key)))
-	default: // whoever has made this stack by hand logs in with its key pair
-		cloud.Notify(ctx, "New servers admit only the key pair %s.", s.parameters["KeyName"])
-	}
+	values[parameterKeys] = joinKeys(append(keys, trimKey(key)))
 	return nil
 }
 
@@ -78,12 +69,5 @@ func (p *Provider) SetKeys(ctx context.Context, name string, keys []string) erro
 		return err
 	}
 
-	isPossible, err := p.canUpgrade(ctx, a.stack)
-	if err != nil {
-		return err
-	}
-	if !isPossible {
-		return fmt.Errorf("cannot change the keys of new servers, because\n%s", a.stack.adviseOnTemplate())
-	}
 	return p.updateKeepingSize(ctx, a, map[string]string{parameterKeys: wanted})
 }

@@ -22,7 +22,7 @@ const (
 )
 
 // listParts returns the names of those of the stack and its groups that are locked, or unlocked. The groups need locks
-// of their own, because the client of 0.6.0 deletes them before the stack.
+// of their own, because the stack's lock does not keep anybody from deleting them.
 func (a account) listParts(isLocked bool) (names []string) {
 	if a.stack.isLocked == isLocked {
 		names = append(names, a.stack.name)

@@ -201,10 +201,16 @@ func (s *stack) differs(values map[string]string) bool {
 }
 
 // updateStack changes some parameters, and waits for the result. It keeps the template, which the user may have edited.
-// Only if the stack lacks a parameter does it get the current template; see [Provider.canUpgrade].
 func (p *Provider) updateStack(ctx context.Context, s *stack, values map[string]string) error {
 	if !s.differs(values) {
 		return nil
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if _, exists := s.parameters[key]; !exists {
+			return fmt.Errorf("the stack %s lacks the parameter %s: update it to this release's dist/aws.yaml",
+				s.name, key)
+		}
 	}
 
 	in := &cloudformation.UpdateStackInput{
@@ -218,11 +224,6 @@ func (p *Provider) updateStack(ctx context.Context, s *stack, values map[string]
 			parameter = types.Parameter{ParameterKey: &key, ParameterValue: &value}
 		}
 		in.Parameters = append(in.Parameters, parameter)
-	}
-
-	if keys, isSet := values[parameterKeys]; isSet && s.isOutdated() {
-		in.UsePreviousTemplate, in.TemplateBody = nil, &dist.AWSTemplate
-		in.Parameters = append(in.Parameters, types.Parameter{ParameterKey: new(parameterKeys), ParameterValue: &keys})
 	}
 
 	// AWS also refuses an update that the SDK repeats after a lost response, so the parameters tell the result.

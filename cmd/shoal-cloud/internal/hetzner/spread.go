@@ -86,8 +86,8 @@ func (p *Provider) ensureGroup(ctx context.Context, pr *project, name string) (*
 	return group, err
 }
 
-// describeUnspread names the servers that stay outside any group, as all servers of 0.6.0 are. Hetzner adds a server
-// to a group only while the server is off.
+// describeUnspread names the servers that stay outside any group. Hetzner adds a server to a group only
+// while the server is off.
 func (pr *project) describeUnspread(replaced string) (notes []string) {
 	var names []string
 	for _, s := range pr.servers {

@@ -16,7 +16,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/usage"
 )
 
 const defaultRuleDuration = 5 * time.Minute
@@ -58,12 +57,7 @@ func (c commands) createRule(cmd *cobra.Command, args []string) error {
 
 // saveRule sends a rule's settings, and passes on the swarm's warning about them.
 func (c commands) saveRule(ctx context.Context, path string, spec cluster.AlertRuleSpec) error {
-	err := c.change(ctx, http.MethodPost, path, spec, spec.Name)
-	name, _, _ := strings.Cut(spec.Above+spec.Below, "=")
-	if measure, _ := usage.Services.ParseMeasure(name); measure.OfRequests() {
-		err = daemon.ExplainOldRefusal(ctx, c.Cli, err, "a rule on requests")
-	}
-	if err != nil {
+	if err := c.change(ctx, http.MethodPost, path, spec, spec.Name); err != nil {
 		return err
 	}
 

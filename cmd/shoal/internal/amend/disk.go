@@ -30,7 +30,7 @@ func (c *Cli) explainDisk(df *cobra.Command) {
 		var report shoalapi.DiskReport
 		_, err := daemon.DoJSON(cmd.Context(), c, http.MethodGet, shoalapi.PathDisk, maxDiskReportBytes, &report)
 		switch {
-		case errdefs.IsNotFound(err), errdefs.IsNotImplemented(err): // Docker, or an older release
+		case errdefs.IsNotFound(err), errdefs.IsNotImplemented(err): // the daemon is Docker's
 			return tableErr
 		case err != nil:
 			return cmp.Or(tableErr, err)

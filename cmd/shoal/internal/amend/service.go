@@ -16,7 +16,6 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/streams"
 	"github.com/docker/cli/opts"
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -100,10 +99,6 @@ func (c *serviceClient) ServiceCreate(
 	ctx context.Context,
 	o client.ServiceCreateOptions,
 ) (client.ServiceCreateResult, error) {
-	if err := c.checkLevel(ctx, &swarm.ServiceSpec{}, &o.Spec); err != nil {
-		return client.ServiceCreateResult{}, err
-	}
-
 	daemon.AddProxies(c.cli, o.Spec.TaskTemplate.ContainerSpec)
 	created, err := c.APIClient.ServiceCreate(ctx, o)
 	if err == nil {
@@ -117,13 +112,6 @@ func (c *serviceClient) ServiceUpdate(
 	id string,
 	o client.ServiceUpdateOptions,
 ) (client.ServiceUpdateResult, error) {
-	if cluster.FindAddedServiceFeature(&swarm.ServiceSpec{}, &o.Spec).Level > 0 {
-		old, _ := c.APIClient.ServiceInspect(ctx, id, client.ServiceInspectOptions{}) // the update reports an error
-		if err := c.checkLevel(ctx, &old.Service.Spec, &o.Spec); err != nil {
-			return client.ServiceUpdateResult{}, err
-		}
-	}
-
 	updated, err := c.APIClient.ServiceUpdate(ctx, id, o)
 	if err == nil {
 		c.changed = append(c.changed, id)
@@ -133,14 +121,6 @@ func (c *serviceClient) ServiceUpdate(
 		c.takeOverWait()
 	}
 	return updated, err
-}
-
-// checkLevel refuses a spec that adds a setting for which a manager is too old.
-func (c *serviceClient) checkLevel(ctx context.Context, old, spec *swarm.ServiceSpec) (err error) {
-	if feature := cluster.FindAddedServiceFeature(old, spec); feature.Level > 0 {
-		_, err = daemon.CheckFeature(ctx, c.cli, feature)
-	}
-	return err
 }
 
 // checkRemovals makes --secret-rm and --config-rm accept IDs and reject what the service does not use. docker/cli

@@ -38,9 +38,6 @@ type Trial struct {
 func Fetch(ctx context.Context, cli command.Cli, service string) (p *cluster.CanaryProgress, err error) {
 	path := shoalapi.PathServiceCanary.For(service)
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &p)
-	if daemon.LacksRoute(err) { // an older daemon has no canaries
-		return nil, nil
-	}
 	return p, err
 }
 

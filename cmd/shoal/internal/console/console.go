@@ -22,6 +22,7 @@ import (
 	"github.com/pkg/browser"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/cmd/shoal/internal/team"
 )
@@ -160,16 +161,7 @@ func commandForOwnMachine(getenv func(string) string) string {
 	if user := getenv("USER"); user != "" {
 		host = user + "@" + host
 	}
-	return "shoal --host " + quoteArgument("ssh://"+host) + " console"
-}
-
-// quoteArgument quotes s for a POSIX shell, if it needs that.
-func quoteArgument(s string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789@:/._=+-"
-	if strings.Trim(s, plain) == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	return "shoal --host " + advice.Quote("ssh://"+host) + " console"
 }
 
 // openBrowser opens link by way of a private file, because other users can read a process's arguments.

@@ -141,7 +141,7 @@ func TestCommandForOwnMachine(t *testing.T) {
 	for connection, want := range map[string]string{
 		"":                                  "",
 		"192.0.2.9 5000 192.0.2.1 22":       "shoal --host ssh://anna@192.0.2.1 console",
-		"2001:db8::9 5000 2001:db8::1 2222": "shoal --host 'ssh://anna@[2001:db8::1]:2222' console",
+		"2001:db8::9 5000 2001:db8::1 2222": `shoal --host "ssh://anna@[2001:db8::1]:2222" console`,
 	} {
 		env := map[string]string{"SSH_CONNECTION": connection, "USER": "anna"}
 		if got := commandForOwnMachine(func(name string) string { return env[name] }); got != want {

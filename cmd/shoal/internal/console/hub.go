@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/internal/api/console/wire"
 )
 
@@ -131,7 +132,7 @@ func (h *hub) newCard(swarm Swarm, isCurrent bool) wire.SwarmCard {
 		if name == "default" { // from --host; the name is reserved
 			name = "swarm"
 		}
-		card.Connect = "shoal context create " + name + " --docker " + quoteArgument("host="+swarm.Host)
+		card.Connect = "shoal context create " + name + " --docker " + advice.Quote("host="+swarm.Host)
 	}
 
 	return card

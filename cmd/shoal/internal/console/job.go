@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/docker/cli/cli/config"
+
+	"shoal.dev/shoal/cmd/shoal/internal/advice"
 )
 
 // maxJobOutput limits what is kept of a command's output, in bytes. The beginning is dropped first.
@@ -176,7 +178,7 @@ func (r *jobRunner) start(ctx context.Context, f form) error {
 func formatCommand(args []string) string {
 	command := "shoal"
 	for _, arg := range args {
-		command += " " + quoteArgument(arg)
+		command += " " + advice.Quote(arg)
 	}
 	return command
 }

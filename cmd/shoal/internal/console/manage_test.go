@@ -28,7 +28,7 @@ func TestFormsBecomeCommands(t *testing.T) {
 		},
 		{
 			form{Action: "replace", Name: "prod", Server: "prod-1", Type: "a b"},
-			"shoal cloud replace --name=prod '--type=a b' --dry-run prod-1",
+			`shoal cloud replace --name=prod "--type=a b" --dry-run prod-1`,
 		},
 		{form{Action: "rm", Name: "prod", AllowsData: true}, "shoal cloud rm --allow=data --dry-run prod"},
 		{

@@ -11,15 +11,14 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errhttp"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // ManagerAnnotations returns the annotations with which docker/cli marks commands that need a manager.
@@ -53,6 +52,8 @@ func Do(
 	if h, ok := cli.(interface{ Header() http.Header }); ok {
 		req.Header = h.Header()
 	}
+
+	req.Header.Set("User-Agent", shoalapi.UserAgent(release.Version()))
 
 	// The API client knows of a dry run, since it alone passes through every wrapper of a Cli.
 	if run, ok := api.(interface{ DryRunID() string }); ok {
@@ -138,9 +139,3 @@ func WithoutPreamble(err error) error {
 type bareError struct{ responseError }
 
 func (e bareError) Error() string { return e.message }
-
-// LacksRoute reports whether err is the answer of a daemon that is too old to know the request's path. Only the words
-// tell that from a missing object.
-func LacksRoute(err error) bool {
-	return errdefs.IsNotFound(err) && strings.HasSuffix(err.Error(), "page not found")
-}

@@ -1,14 +1,11 @@
 package daemon
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/spf13/pflag"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
@@ -18,8 +15,8 @@ func AddFromFlag(flags *pflag.FlagSet) {
 		"Allow only these `clients`: IP addresses, subnets, \"private\" or \"cloudflare\"; \"any\" allows everyone")
 }
 
-// ApplyFromFlag sets from to the value of --from, if that is given and all managers know it.
-func ApplyFromFlag(ctx context.Context, cli command.Cli, flags *pflag.FlagSet, from *reach.Sources) (err error) {
+// ApplyFromFlag sets from to the value of --from, if that is given.
+func ApplyFromFlag(flags *pflag.FlagSet, from *reach.Sources) (err error) {
 	if !flags.Changed("from") {
 		return nil
 	}
@@ -32,9 +29,6 @@ func ApplyFromFlag(ctx context.Context, cli command.Cli, flags *pflag.FlagSet, f
 
 	if *from == reach.Anyone {
 		*from = reach.Sources(from.String()) // a request without a list keeps the old one
-		return nil
 	}
-
-	_, err = CheckFeature(ctx, cli, cluster.Feature{Name: "--from", Level: cluster.Level5})
-	return err
+	return nil
 }

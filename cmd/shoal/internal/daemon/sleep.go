@@ -22,7 +22,7 @@ const (
 // FetchSleep returns the sleep of a stack.
 func FetchSleep(ctx context.Context, cli command.Cli, stack string) (state shoalapi.StackSleep, err error) {
 	_, err = DoJSON(ctx, cli, http.MethodGet, shoalapi.PathStackSleep.For(stack), maxSleepSize, &state)
-	return state, WithoutPreamble(ExplainOldManager(err, "a stack's sleep"))
+	return state, WithoutPreamble(err)
 }
 
 // WaitForSleep returns the sleep of a stack once that has left the state from. It calls onReason with each new reason
@@ -62,7 +62,7 @@ func WakeStack(ctx context.Context, cli command.Cli, stack string, isForced bool
 		path += "?force=1"
 	}
 	if err := SendJSON(ctx, cli, http.MethodPost, path, struct{}{}, nil); err != nil {
-		return WithoutPreamble(ExplainOldManager(err, "waking a stack"))
+		return WithoutPreamble(err)
 	}
 
 	var shortage string

@@ -21,7 +21,7 @@ const (
 )
 
 // FetchVerdicts returns the verdicts on the services of a stack or, if that is "", on all. It returns nothing if the
-// manager is too old to have verdicts, does not answer, or has no leader to confirm them.
+// manager does not answer, or has no leader to confirm them.
 func FetchVerdicts(ctx context.Context, cli command.Cli, stack string) (verdicts []shoalapi.Verdict) {
 	ctx, cancel := context.WithTimeout(ctx, verdictsTimeout)
 	defer cancel()

@@ -9,7 +9,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -18,8 +17,7 @@ import (
 // explainRestrictedBuild adds to the error of an admin's build that operators' variables have restricted it.
 func (d *Deployment) explainRestrictedBuild(err error) error {
 	stored := d.opts.Compose.Stored
-	isNew := func(v cluster.UnacceptedVariable) bool { return !v.WasLive }
-	if stored.Acceptance == "" || d.preview.ID != "" || !slices.ContainsFunc(stored.Unaccepted, isNew) {
+	if stored.Acceptance == "" || d.preview.ID != "" || len(stored.Unaccepted) == 0 {
 		return err
 	}
 

@@ -40,7 +40,6 @@ func (d *Deployment) readAhead(ctx context.Context) {
 		func(ctx context.Context) { _, _ = deployed.Revisions(ctx, api, stack) },
 		func(ctx context.Context) { _, _ = source.ListImages(ctx, cli, stack) },
 		func(ctx context.Context) { _, _ = build.AskForBuilders(ctx, cli, stack, nil) },
-		func(ctx context.Context) { _, _ = daemon.CheckLevel4(ctx, cli, "") },
 		func(ctx context.Context) { daemon.ReadInfo(ctx, api) },
 		get(shoalapi.PathEdge), get(shoalapi.PathImages), get(shoalapi.PathVolumes), get("/volumes"),
 	)
@@ -48,7 +47,7 @@ func (d *Deployment) readAhead(ctx context.Context) {
 
 // isAtRest reports whether the stack's services can be trusted to belong to its state, in whichever order both were read.
 func (d *Deployment) isAtRest() bool {
-	return d.state.TakesSubmissions && deployed.Latest(d.state).State == cluster.RevisionLive
+	return deployed.Latest(d.state).State == cluster.RevisionLive
 }
 
 // tryRepeat submits the stack on the condition that it is what is live, which spares such a deploy its plan. Any other

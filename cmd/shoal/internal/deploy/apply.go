@@ -17,7 +17,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -42,7 +41,7 @@ func (d *Deployment) Apply(ctx context.Context) error {
 	for plans := 1; ; plans++ {
 		plannedOn := deployed.Latest(d.state).Number
 		err := d.send(ctx, submit)
-		if !errdefs.IsConflict(err) || !d.state.TakesSubmissions || d.opts.Confirms || plans == maxPlans {
+		if !errdefs.IsConflict(err) || d.opts.Confirms || plans == maxPlans {
 			return err
 		}
 		if d.readSwarm(ctx) != nil || deployed.Latest(d.state).Number == plannedOn {
@@ -74,15 +73,6 @@ func (d *Deployment) RollBack(ctx context.Context, to int) error {
 	if err := d.confirmRollback(ctx, &request); err != nil {
 		return d.cli.HideInError(err)
 	}
-	if !d.state.TakesSubmissions {
-		err := d.cli.CheckRights(ctx, func() error {
-			_, err := d.submitRollback(ctx, request)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-	}
 
 	return d.send(ctx, func(ctx context.Context) (shoalapi.Submitted, error) { return d.submitRollback(ctx, request) })
 }
@@ -111,11 +101,6 @@ func (d *Deployment) Resume(ctx context.Context, id string) error {
 
 // send makes the changes, and prints the answer.
 func (d *Deployment) send(ctx context.Context, submit func(context.Context) (shoalapi.Submitted, error)) error {
-	if d.awaitsUpgrade && !d.isDryRun {
-		d.progress.Warnf("the swarm's upgrade is unfinished, so this goes out object by object, and without stages: " +
-			"once all managers are upgraded, run 'shoal swarm finish-upgrade'")
-	}
-
 	send := func(ctx context.Context) (err error) {
 		d.sentAt = time.Now()
 		d.submitted, err = submit(ctx)
@@ -134,9 +119,6 @@ func (d *Deployment) send(ctx context.Context, submit func(context.Context) (sho
 		if d.isDryRun || d.opts.ShowsProgress { // `stack deploy` prints only Docker's lines
 			d.showPlanNotes(d.submitted)
 		}
-		if err != nil && len(d.submitted.Actions) > 0 && !d.isDryRun {
-			return fmt.Errorf("%w\nNot all changes may have arrived, as when two deploys meet: deploy again", err)
-		}
 		return err
 	}
 
@@ -151,13 +133,10 @@ func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Sub
 	if err != nil {
 		return result, err
 	}
-	if !d.state.TakesSubmissions {
-		return stepwise.Submit(ctx, d.cli, d.opts.Stack, sub)
-	}
 
 	var stored []string
 	if d.hasLargeFiles() {
-		stored, err = stepwise.StoreFiles(ctx, d.cli, sub)
+		stored, err = storeFiles(ctx, d.cli.Client(), sub)
 		if err != nil {
 			return result, err
 		}
@@ -181,15 +160,6 @@ func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Sub
 	return result, nil
 }
 
-// hasLargeFiles reports whether the secrets and configs must go ahead of the submission.
-func (d *Deployment) hasLargeFiles() bool {
-	size := 0
-	for _, data := range contentsOf(d.stack) {
-		size += len(data)
-	}
-	return size > shoalapi.MaxSubmittedData
-}
-
 // findIdleSettings names the labels and options without effect in a submission's networks, secrets and configs.
 func (d *Deployment) findIdleSettings(sub shoalapi.Submission) (warnings []string) {
 	for _, n := range sub.Networks {
@@ -205,9 +175,6 @@ func (d *Deployment) findIdleSettings(sub shoalapi.Submission) (warnings []strin
 }
 
 func (d *Deployment) submitRollback(ctx context.Context, request shoalapi.Rollback) (shoalapi.Submitted, error) {
-	if !d.state.TakesSubmissions {
-		return stepwise.RollBack(ctx, d.cli, d.opts.Stack, request)
-	}
 	return d.post(ctx, shoalapi.PathStackRollback, request)
 }
 
@@ -219,13 +186,9 @@ func (d *Deployment) post(ctx context.Context, path shoalapi.Pattern, body any) 
 	return result, daemon.WithoutPreamble(err)
 }
 
-// Inspect returns a stack's state and history. A daemon of an older version gives only the history.
+// Inspect returns a stack's state and history.
 func Inspect(ctx context.Context, cli command.Cli, name string) (stack shoalapi.Stack, err error) {
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathStack.For(name), daemon.MaxLongResponse, &stack)
-	if lacksStacks(err) {
-		return stepwise.Inspect(ctx, cli, name)
-	}
-
 	informAdvice(ctx, name, stack)
 	return stack, err
 }
@@ -247,12 +210,6 @@ func fetchBrief(ctx context.Context, cli command.Cli, name string) (stack shoala
 		return stack, errNoLeader
 	}
 	return stack, nil
-}
-
-// lacksStacks reports whether err may come from a daemon that does not know the routes of stacks. Its gate refuses an
-// unknown route, and so does its dry run.
-func lacksStacks(err error) bool {
-	return errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) || errdefs.IsPermissionDenied(err)
 }
 
 // findOutcome returns that of the revision with the ID, or a zero one.

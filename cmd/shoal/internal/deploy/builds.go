@@ -131,7 +131,7 @@ func (d *Deployment) useBuild(service, image string, platforms []swarm.Platform)
 		written, recorded := spec.Labels[convert.LabelImage], old.Labels[convert.LabelImage]
 		if image == cluster.ImageOf(&old) && recorded != "" && written != recorded {
 			spec.Labels[convert.LabelImage] = recorded
-			if d.behavior.ObeysComposeKeys && !cluster.IsSwarmImage(written) {
+			if d.isComposeMode() && !cluster.IsSwarmImage(written) {
 				d.progress.Warnf("%s keeps its build, although its image is now %s. For the registry's image, run "+
 					"'shoal compose pull' and deploy. For the previous release, run 'shoal stack rollback %s'",
 					service, written, d.stack.Name)

@@ -100,12 +100,9 @@ func (r *rollout) describeCheckpoint() string {
 	}
 	volumes := text.ListSome(slices.Compact(names), 3)
 
-	isEarlier := newest.At.Equal(r.earlierCheckpoint)
 	switch {
-	case newest.Before != r.submitted.Number && newest.Revision != r.lastLive, isEarlier && r.outcome.NoCheckpoint != "":
+	case newest.Before != r.submitted.Number && newest.Revision != r.lastLive, newest.At.Equal(r.earlierCheckpoint):
 		return ""
-	case isEarlier: // managers before 0.6 take none for the retry of a failed deploy
-		return fmt.Sprintf("Checkpoint of %s: keeping the one from before revision %d", volumes, newest.Before)
 	case newest.HasMigration:
 		return fmt.Sprintf("Checkpoint of %s before the migration: %s", volumes, progress.Seconds(newest.Took))
 	}

@@ -32,7 +32,7 @@ func (d *Deployment) planCopies(ctx context.Context) (err error) {
 	if len(stack.Binds) == 0 {
 		return nil
 	}
-	if !d.behavior.CopiesRelativeSources {
+	if !d.isComposeMode() {
 		return files.CheckBindsKept(stack)
 	}
 
@@ -50,7 +50,7 @@ func (d *Deployment) planCopies(ctx context.Context) (err error) {
 		found := images.Find(stack.Name, hash, image, nil)
 		return found != nil && found.ID == cluster.SwarmImageID(image)
 	}
-	if err != nil && d.state.TakesSubmissions { // an older swarm has no filled volumes
+	if err != nil {
 		return err
 	}
 
@@ -121,16 +121,13 @@ func (d *Deployment) describeBinds() files.Stack {
 		Spread:          map[string]string{},
 		NotCode:         map[string]bool{},
 		Built:           map[string]bool{},
-		Corrects:        d.stack.Corrects,
 	}
 
-	if d.behavior.KeepsFileModes {
-		composeFile := d.opts.Compose.Files[0]
-		if stack.HasNoFolder {
-			composeFile = ""
-		}
-		stack.Permissions = files.NewPermissions(d.stack.Permissions(), composeFile, stack.IsCheckout)
+	composeFile := ""
+	if !stack.HasNoFolder {
+		composeFile = d.opts.Compose.Files[0]
 	}
+	stack.Permissions = files.NewPermissions(d.stack.Permissions(), composeFile, stack.IsCheckout)
 
 	prefix := d.stack.Name + "_"
 	for _, spec := range d.stack.Services {

@@ -25,7 +25,7 @@ func (d *Deployment) checkCorrections(ctx context.Context) error {
 		return nil
 	}
 
-	c := comparison{next: d.stack, former: d.stack.Former(), prune: d.opts.Prune}
+	c := comparison{next: d.stack, prune: d.opts.Prune}
 	var err error
 	c.deployed, err = deployed.Specs(ctx, d.cli.Client(), d.current)
 	if err != nil {
@@ -36,17 +36,18 @@ func (d *Deployment) checkCorrections(ctx context.Context) error {
 	if len(revisions) > 0 {
 		c.latest, err = cluster.ParseRevision(&revisions[len(revisions)-1].Spec)
 	}
-	if err != nil {
+	if err != nil || !c.mayBeMisread() {
 		return err
 	}
 
+	c.former = d.stack.Former()
 	lines := c.findCorrections()
 	if len(lines) == 0 {
 		return nil
 	}
 
-	return errors.New("nothing was deployed: Shoal 0.2 and the Docker CLI misread variables or merged\n" +
-		"files of stack " + d.stack.Name + ", and the correct reading changes:\n  " +
+	return errors.New("nothing was deployed: the Docker CLI or an early Shoal misread variables or\n" +
+		"merged files of stack " + d.stack.Name + ", and the correct reading changes:\n  " +
 		strings.Join(lines, "\n  ") + "\n" +
 		"Data may depend on the deployed values, as a database does on its password.\n" +
 		"To see both values, run 'shoal deploy --dry-run --accept-corrections'.\n" +
@@ -59,6 +60,18 @@ type comparison struct {
 	deployed     map[string]swarm.ServiceSpec
 	latest       cluster.Revision // zero if there is none
 	prune        bool
+}
+
+// mayBeMisread reports whether another client may have given a deployed service its spec. If not, the files need no
+// second load.
+func (c comparison) mayBeMisread() bool {
+	for name, spec := range c.deployed {
+		isAsSaved := maps.Equal(fieldsOf(spec), fieldsOf(c.latest.Services[name]))
+		if !isAsSaved || !slices.Contains(c.latest.ParsedBySpec, name) {
+			return true
+		}
+	}
+	return false
 }
 
 // findCorrections returns a line for each field that a correction would change.

@@ -1,13 +1,11 @@
 // Package deploy takes a stack from its files to the swarm, for the command line, the console and Git alike. It knows
 // no flags: the ways to deploy differ only in their [Options]. A [Deployment] takes four steps:
 //
-//  1. Load reads the files, in the reading that the stack has, and checks them against what is deployed.
+//  1. Load reads the files, in the stack's compatibility mode, and checks them against what is deployed.
 //  2. Plan makes what only the client can: secrets from commands, built images, and copies of files. It then submits
 //     the stack to a copy of the swarm, which gives the plan or a refusal.
 //  3. Apply submits it in one request. From here on the swarm goes on without the client.
 //  4. Wait shows what the swarm says of that revision, until it is live, has failed or is superseded.
-//
-// For a swarm that takes no submissions, package stepwise stands in.
 package deploy
 
 import (
@@ -52,10 +50,6 @@ type Deployment struct {
 	current map[string]swarm.Service // the stack's services at that time, by name
 	// plannedRunning is [shoalapi.Submission.PlannedRunning]. It stays as first read, also if the deploy plans again.
 	plannedRunning []string
-	// behavior is what the deploy's labels will turn on; see chooseReading.
-	behavior cluster.Behavior
-	// awaitsUpgrade means that the daemon knows submissions, and its swarm takes none yet.
-	awaitsUpgrade bool
 
 	notes  map[string][]string // see note
 	inputs []func() []string   // each lists files and folders whose change makes [Watch] deploy again
@@ -142,22 +136,22 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 // Load reads the files, and checks them against what is deployed. It changes nothing, but opens a preview.
 func (d *Deployment) Load(ctx context.Context) error {
 	return d.runMasked(ctx, d.findFiles, d.startFindingOrigin, d.openPreview, d.readFiles, d.fitPreview, d.checkDeployed,
-		d.scaleServices, d.recordReading, d.planCopies, d.selectServices, d.planOrphans, d.spareProfiles,
+		d.scaleServices, d.recordMode, d.planCopies, d.selectServices, d.planOrphans, d.spareProfiles,
 		d.readPending, d.findIgnoredFiles, d.compareIgnoredInCopies)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
-	return d.suggestPrune(d.runMasked(ctx, d.checkLevel, d.checkExternalNetworks, d.runSecretCommands, d.warnOfCorrections,
-		d.awaitData, d.checkExternalVolumes, d.findImportedVolumes, d.buildImages, d.setTmpfsModes, d.sendCopies,
-		d.warnOfProductionValues, d.warnOfSkippedMigrations, d.warnOfStaleEnvMounts, d.warnOfBalancerDelay,
-		d.warnOfDeletedDigests, d.checkPlan, d.suggestImport))
+	return d.suggestPrune(d.runMasked(ctx, d.checkExternalNetworks, d.runSecretCommands, d.awaitData,
+		d.checkExternalVolumes, d.findImportedVolumes, d.buildImages, d.sendCopies, d.warnOfProductionValues,
+		d.warnOfSkippedMigrations, d.warnOfStaleEnvMounts, d.warnOfBalancerDelay, d.warnOfDeletedDigests,
+		d.checkPlan, d.suggestImport))
 }
 
 // Build makes the images that a deploy would, which then finds them. It changes no service.
 func (d *Deployment) Build(ctx context.Context) error {
 	d.onlyBuilds = true
-	return d.runMasked(ctx, d.findFiles, d.recognizePreview, d.readFiles, d.selectServices, d.checkLevel,
+	return d.runMasked(ctx, d.findFiles, d.recognizePreview, d.readFiles, d.selectServices,
 		d.readPending, d.runSecretCommands, d.buildImages, d.recordBuilds)
 }
 
@@ -189,7 +183,7 @@ func (d *Deployment) findFiles(context.Context) error {
 	return err
 }
 
-// readFiles reads the stack's services, and then its files in the reading that they call for.
+// readFiles reads the stack's services, and then its files in the mode that they call for.
 func (d *Deployment) readFiles(ctx context.Context) (err error) {
 	d.readAhead(ctx)
 	if err := daemon.CheckRole(ctx, d.cli, cluster.RoleOperator, d.opts.Stack); err != nil {
@@ -209,11 +203,11 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 		d.progress.Printf("%s", progress.Wrap("Stack "+d.opts.Stack+", from "+text.List(d.opts.Compose.Files), "  "))
 	}
 
-	d.chooseReading()
+	d.chooseMode()
 	d.opts.Compose.Named = d.opts.Services
 	d.opts.Compose.DefersUnnamed = len(d.opts.Services) > 0
 	d.opts.Compose.MeansProjectPath = d.matchProjectPaths(ctx)
-	d.describeRunning(ctx)
+	d.describeDeployed()
 	d.stack, err = compose.Load(d.opts.Stack, d.opts.Compose, d.warnings)
 	d.updateMask()
 	if err == nil && swarmErr != nil {
@@ -225,7 +219,7 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 // readSwarm reads the revisions before the services, so that a deploy which comes between shows as a conflict.
 func (d *Deployment) readSwarm(ctx context.Context) (err error) {
 	d.state, err = fetchBrief(ctx, d.cli, d.opts.Stack)
-	if err != nil && !lacksStacks(err) && !errors.Is(err, errNoLeader) { // a write waits for an election
+	if err != nil && !errors.Is(err, errNoLeader) { // a write waits for an election
 		return err
 	}
 
@@ -234,7 +228,6 @@ func (d *Deployment) readSwarm(ctx context.Context) (err error) {
 		daemon.DropReadAhead(ctx)
 	}
 
-	d.awaitsUpgrade = err == nil && !d.state.TakesSubmissions
 	isFirstRead := d.current == nil
 	d.current, err = deployed.Services(ctx, d.cli.Client(), d.opts.Stack)
 	if isFirstRead {

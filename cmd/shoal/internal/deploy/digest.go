@@ -14,8 +14,8 @@ import (
 // Digest returns a hash of all that the files give the stack. Builds count by their sources, so it needs none to
 // run, and does not depend on the images that the swarm has at the time.
 //
-// In a swarm that stores variables, two more words follow: a hash that does not depend on the stored values, and the
-// version of these. By them the leader tells a changed commit from a changed variable.
+// Two more words follow: a hash that does not depend on the stored variables, and the version of these.
+// By them the leader tells a changed commit from a changed variable.
 func (d *Deployment) Digest(ctx context.Context) (string, error) {
 	s := d.stack
 	parts := []any{s.Secrets, s.Configs}
@@ -38,8 +38,8 @@ func (d *Deployment) Digest(ctx context.Context) (string, error) {
 
 	specs := []any{s.Services, s.Networks, slices.Sorted(slices.Values(s.ExternalNetworks))}
 	ofSpecs, err := hashJSON(slices.Concat(specs, parts))
-	if err != nil || !d.state.SupportsSafeDeploys {
-		return ofSpecs, err
+	if err != nil {
+		return "", err
 	}
 
 	given, referenced := s.Files()

@@ -79,7 +79,7 @@ func (d *Deployment) submitForComparison(ctx context.Context) error {
 	if err := d.stack.CleanSecretVariables(); err != nil {
 		return err
 	}
-	if err := runSteps(ctx, d.buildImages, d.setTmpfsModes, d.sendCopies); err != nil {
+	if err := runSteps(ctx, d.buildImages, d.sendCopies); err != nil {
 		return err
 	}
 

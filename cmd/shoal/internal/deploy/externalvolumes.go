@@ -29,7 +29,7 @@ const externalVolumeTimeout = 20 * time.Second
 // checkExternalVolumes refuses an external volume that no node has, as Compose does. A task would create it, empty.
 func (d *Deployment) checkExternalVolumes(ctx context.Context) error {
 	untracked := d.listNewExternalVolumes()
-	if len(untracked) == 0 || !d.behavior.ObeysComposeKeys || d.preview.ID != "" { // a preview gets volumes of its own
+	if len(untracked) == 0 || !d.isComposeMode() || d.preview.ID != "" { // a preview gets volumes of its own
 		return nil
 	}
 

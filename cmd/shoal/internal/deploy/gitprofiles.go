@@ -15,7 +15,7 @@ import (
 // it into such a profile.
 func (d *Deployment) spareProfiles(ctx context.Context) error {
 	inactive, _ := d.splitLeftovers()
-	if d.opts.Commit == nil || d.preview.ID != "" || !d.state.SupportsSafeDeploys || len(inactive) == 0 {
+	if d.opts.Commit == nil || d.preview.ID != "" || len(inactive) == 0 {
 		return nil
 	}
 
@@ -58,7 +58,7 @@ func (d *Deployment) listServicesOfLastCommit(ctx context.Context) ([]string, er
 		}
 
 		now, opts := d.opts.Compose, compose.Reread(revision)
-		opts.Profiles, opts.Stored, opts.Behavior = now.Profiles, now.Stored, now.Behavior
+		opts.Profiles, opts.Stored, opts.IsComposeMode = now.Profiles, now.Stored, now.IsComposeMode
 		return compose.ListActiveServices(opts), nil
 	}
 	return nil, nil

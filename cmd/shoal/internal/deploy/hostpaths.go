@@ -33,7 +33,7 @@ const (
 
 // matchProjectPaths returns [compose.Options.MeansProjectPath]. It asks the nodes only about new mounts.
 func (d *Deployment) matchProjectPaths(ctx context.Context) func(compose.Bind) (bool, error) {
-	if !d.behavior.ResolvesProjectPaths {
+	if !d.isComposeMode() {
 		return nil
 	}
 

@@ -20,7 +20,7 @@ import (
 // deploy, with `run -v`, and Compose would use it. Only an admin can search; others deploy without.
 func (d *Deployment) findImportedVolumes(ctx context.Context) error {
 	names := d.listNewDeclaredVolumes()
-	if len(names) == 0 || !d.behavior.SharesVolumes || d.preview.ID != "" {
+	if len(names) == 0 || !d.isComposeMode() || d.preview.ID != "" {
 		return nil
 	}
 

@@ -11,7 +11,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -65,7 +64,7 @@ func (s serviceView) hasRunningTaskSince(since time.Time) bool {
 // look reads the revision's outcome and the stack's services.
 func (r *rollout) look(ctx context.Context) error {
 	stack, err := fetchBrief(ctx, r.cli, r.stack)
-	if err != nil && (!r.isStepwise || !lacksStacks(err)) {
+	if err != nil {
 		return err
 	}
 
@@ -74,12 +73,7 @@ func (r *rollout) look(ctx context.Context) error {
 		return err
 	}
 
-	services := slices.Collect(maps.Values(byName))
-	tasks, err := deployed.Tasks(ctx, r.cli.Client(), services)
-	if err == nil && r.isStepwise {
-		patience := status.Patience{Since: r.began, Exits: status.DeployExits}
-		stack.Services, err = stepwise.Judge(ctx, r.cli, services, tasks, r.now(), patience)
-	}
+	tasks, err := deployed.Tasks(ctx, r.cli.Client(), slices.Collect(maps.Values(byName)))
 	if err != nil {
 		return err
 	}
@@ -90,7 +84,7 @@ func (r *rollout) look(ctx context.Context) error {
 
 	views := make([]serviceView, len(stack.Services))
 	for i, s := range stack.Services {
-		if s.Canary != nil && !r.isStepwise { // only the leader knows how they fare
+		if s.Canary != nil { // only the leader knows how they fare
 			s.Canary, err = canary.Fetch(ctx, r.cli, s.ID)
 			if err != nil {
 				return err
@@ -104,10 +98,7 @@ func (r *rollout) look(ctx context.Context) error {
 	r.stages, r.checkpoints, r.lastLive = stack.Stages, stack.Checkpoints, stack.RollbackTarget
 	r.unmigrated, r.isProtected = stack.Unmigrated, stack.IsProtected
 	r.services, r.outcome = views, findOutcome(stack, r.submitted.ID)
-	if r.isStepwise {
-		r.outcome, err = stepwise.FindOutcome(ctx, r.cli, r.stack, r.submitted, stack.Services)
-	}
-	return err
+	return nil
 }
 
 // isPulling reports whether the preparation is under way, and includes the service.

@@ -42,7 +42,7 @@ func (d *Deployment) planForUser(
 		hasBegun = true
 		return submit()
 	})
-	if err == nil && !hasBegun && d.opts.Ask != nil && d.state.SupportsSafeDeploys {
+	if err == nil && !hasBegun && d.opts.Ask != nil {
 		err = fmt.Errorf("%w, so nothing was changed: repeat the command", errNoPlan)
 	}
 	return planned, changes, ok, err
@@ -63,7 +63,7 @@ func listKinds(losses []shoalapi.Loss, verdict shoalapi.LossVerdict) (kinds []st
 // confirmRollback shows the plan of a rollback and asks about its losses, before anything changes. It fixes the target
 // to the one that it has shown.
 func (d *Deployment) confirmRollback(ctx context.Context, request *shoalapi.Rollback) error {
-	if d.isDryRun || !d.state.TakesSubmissions {
+	if d.isDryRun {
 		return nil
 	}
 
@@ -150,9 +150,9 @@ func (d *Deployment) checkParent(ctx context.Context, opts Options) error {
 // ProtectionGuide ends a refusal that a stack's protection causes.
 const ProtectionGuide = "Guide: shoal docs protect"
 
-// OfferProtection returns how to protect the stack, or "" if it is protected or cannot be.
+// OfferProtection returns how to protect the stack, or "" if it is protected.
 func (s *Survey) OfferProtection() string {
-	if s.IsProtected || !s.SupportsSafeDeploys {
+	if s.IsProtected {
 		return ""
 	}
 	return "\nTo refuse changes that would lose data, routes or variables:\n  shoal stack protect " + s.name + "\n"

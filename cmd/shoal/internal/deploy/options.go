@@ -43,11 +43,11 @@ type Options struct {
 	FindsProject bool
 	// Preview, if it has a Name, sends the files to that preview of the stack.
 	Preview shoalapi.PreviewRequest
-	// Compose reads the files. The deployment fills in its Behavior.
+	// Compose reads the files. The deployment chooses its compatibility mode.
 	Compose compose.Options
-	// Reading is the compatibility mode that the user asked for. Without it, a stack keeps its own, and a new stack gets
-	// FirstReading.
-	Reading, FirstReading compose.Reading
+	// Mode is the compatibility mode that the user asked for. Without it, a stack keeps its own, and a new stack gets
+	// FirstMode.
+	Mode, FirstMode compose.Mode
 	// HasNoFolder means that this host's disk and programs are out of bounds. Services keep what was built last.
 	HasNoFolder bool
 	// Commit is set if the files are a checkout.
@@ -81,12 +81,12 @@ type Options struct {
 
 	// Prune removes the services that are not part of the deploy. RemovesOrphans spares those that the files declare.
 	Prune, RemovesOrphans bool
-	// RunsJobs runs unchanged jobs again. RunsJobsInSwarmReading does so only for a stack in that mode.
-	RunsJobs, RunsJobsInSwarmReading bool
+	// RunsJobs runs unchanged jobs again. RunsJobsInSwarmMode does so only for a stack in that mode.
+	RunsJobs, RunsJobsInSwarmMode bool
 
-	// Allow names the guards for data that only warn. With WarnsInSwarmReading, all do in that reading.
-	Allow               []string
-	WarnsInSwarmReading bool
+	// Allow names the guards for data that only warn. With WarnsInSwarmMode, all do in that mode.
+	Allow            []string
+	WarnsInSwarmMode bool
 	// Ask puts a yes-or-no question about a loss to the user. Without it, such a loss is a warning.
 	Ask func(ctx context.Context, question string) (bool, error)
 	// ListsLosses makes a dry run report refused losses in [Deployment.Submitted] instead of failing.
@@ -95,11 +95,8 @@ type Options struct {
 	LoopbackPorts []cluster.ServicePort
 	// ImportPath is where this host has the env file that [Deployment.EditVariables] imports, if it has.
 	ImportPath string
-	// AcceptsCorrections changes values that older clients misread. AcceptsReading takes the corrections of the reading
-	// "compose"; see [cluster.LabelCorrections].
-	AcceptsCorrections, AcceptsReading bool
-	// AcceptsBehavior also takes the behavior changes of [cluster.LabelBehavior]. It implies AcceptsReading.
-	AcceptsBehavior bool
+	// AcceptsCorrections changes the deployed values that Docker's client has misread.
+	AcceptsCorrections bool
 
 	// ShowsProgress prints a plan and each service's progress in place of Docker's lines. IsQuiet drops them.
 	ShowsProgress, IsQuiet bool
@@ -130,9 +127,9 @@ const (
 // Defaults returns the options of a way to deploy. The ways differ in nothing else.
 func Defaults(way Way) Options {
 	o := Options{
-		FirstReading: compose.ReadingCompose,
-		Resolve:      ResolveChanged,
-		Timeout:      DefaultTimeout,
+		FirstMode: compose.ModeCompose,
+		Resolve:   ResolveChanged,
+		Timeout:   DefaultTimeout,
 	}
 
 	switch way {
@@ -140,10 +137,10 @@ func Defaults(way Way) Options {
 		o.FindsProject, o.Compose.Build = true, true
 		o.TakesPushes, o.Logins, o.ShowsProgress = true, SendKnownLogins, true
 	case AsDocker:
-		o.FirstReading = compose.ReadingSwarm
-		o.Resolve, o.RunsJobs, o.WarnsInSwarmReading = ResolveAlways, true, true
+		o.FirstMode = compose.ModeSwarm
+		o.Resolve, o.RunsJobs, o.WarnsInSwarmMode = ResolveAlways, true, true
 	case FromConsole:
-		o.HasNoFolder, o.RunsJobsInSwarmReading = true, true
+		o.HasNoFolder, o.RunsJobsInSwarmMode = true, true
 	}
 
 	if way == FromGit { // nobody is there to give a slow update more time

@@ -82,7 +82,7 @@ func CheckOrigin(ctx context.Context, cli command.Cli, name, file string) error 
 	}
 
 	state, err := fetchBrief(ctx, cli, name)
-	if err != nil && !lacksStacks(err) {
+	if err != nil {
 		return err
 	}
 

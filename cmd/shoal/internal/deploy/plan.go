@@ -63,14 +63,14 @@ func fillInUnmade(c *swarm.ContainerSpec) {
 func (d *Deployment) checkPlan(ctx context.Context) error {
 	d.cli.NoteOnServices(d.notes)
 
-	mayAsk := d.opts.Ask != nil && d.behavior.IsComposeMode
+	mayAsk := d.opts.Ask != nil && d.isComposeMode()
 	needsPlan := d.opts.ShowsProgress || mayAsk
 	switch {
 	case d.isDryRun:
 		return nil
 	case d.opts.Confirms:
 		return d.confirmPlan(ctx)
-	case !needsPlan && d.state.TakesSubmissions && !d.hasLargeFiles(): // a refusal changes nothing
+	case !needsPlan && !d.hasLargeFiles(): // a refusal changes nothing
 		return nil
 	case d.opts.ShowsProgress && d.tryRepeat(ctx):
 		d.showOutline(nil, nil)
@@ -153,7 +153,7 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 
 // printStages prints the order of a rollout, if it has one.
 func (d *Deployment) printStages(w io.Writer, stages []shoalapi.Stage) {
-	if len(stages) < 2 || !d.behavior.DeploysInStages {
+	if len(stages) < 2 || !d.isComposeMode() {
 		return
 	}
 

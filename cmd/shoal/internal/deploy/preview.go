@@ -31,9 +31,6 @@ import (
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
-// PreviewFeature names previews in the error of a manager that lacks them.
-const PreviewFeature = "a preview"
-
 // renewInterval is how often a rehearsal tells the swarm that its client is still there.
 const renewInterval = time.Minute
 
@@ -42,6 +39,9 @@ func FetchPreview(ctx context.Context, cli command.Cli, stack string) (p shoalap
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathPreview.For(stack), daemon.MaxLongResponse, &p)
 	return p, err
 }
+
+// isAbsent reports whether an error of [FetchPreview] means that the user sees no such preview.
+func isAbsent(err error) bool { return errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err) }
 
 // EndPreview makes the swarm remove a preview, with its volumes.
 func EndPreview(ctx context.Context, cli command.Cli, stack string) error {
@@ -60,7 +60,7 @@ func awaitPreview(ctx context.Context, cli command.Cli, stack string, states ...
 		case err == nil:
 			answered = time.Now()
 			return !slices.Contains(states, p.State), nil
-		case lacksStacks(err), errdefs.IsUnauthorized(err), time.Since(answered) > daemon.MaxSilence:
+		case isAbsent(err), errdefs.IsUnauthorized(err), time.Since(answered) > daemon.MaxSilence:
 			return false, err
 		}
 		return false, nil
@@ -96,7 +96,7 @@ func (d *Deployment) openPreview(ctx context.Context) error {
 
 	err = daemon.SendJSON(ctx, d.cli, http.MethodPost, shoalapi.PathPreviews, d.opts.Preview, &d.preview)
 	d.opts.Compose.Preview, d.opts.Prune = &d.preview, len(d.opts.Services) == 0
-	err = daemon.WithoutPreamble(daemon.ExplainOldManager(err, PreviewFeature))
+	err = daemon.WithoutPreamble(err)
 	if errdefs.IsInvalidArgument(err) || errdefs.IsNotFound(err) || errdefs.IsConflict(err) {
 		return errors.New(progress.Wrap(err.Error(), "  "))
 	}
@@ -110,7 +110,7 @@ func (d *Deployment) recognizePreview(ctx context.Context) (err error) {
 	}
 
 	d.preview, err = FetchPreview(ctx, d.cli, d.opts.Stack)
-	if lacksStacks(err) {
+	if isAbsent(err) {
 		return nil
 	}
 

@@ -81,7 +81,7 @@ func (d *Deployment) pullService(ctx context.Context, spec *swarm.ServiceSpec) (
 
 // pullBuildable is pullService for a service, given by its full name, that runs the image of a build section.
 func (d *Deployment) pullBuildable(ctx context.Context, service string, b *compose.Build) (string, error) {
-	if !d.opts.PullsBuildable || !d.behavior.ObeysComposeKeys || !b.NamesRegistryImage() || b.ForbidsPull() {
+	if !d.opts.PullsBuildable || !d.isComposeMode() || !b.NamesRegistryImage() || b.ForbidsPull() {
 		return "skipped, because it is built", nil
 	}
 

@@ -190,10 +190,10 @@ func (d *Deployment) reread(ctx context.Context, stored shoalapi.Variables, chan
 	o, preview := &d.opts, d.opts.Compose.Preview
 	o.HasNoFolder, o.FindsProject, o.TakesPushes, o.Prune = true, false, false, false
 	o.Resolve, o.Commit, o.Replicas = ResolveChanged, revision.Commit, revision.Variables.Replicas
-	o.Compose, o.Reading = compose.Reread(revision), ""
+	o.Compose, o.Mode = compose.Reread(revision), ""
 	o.Compose.Preview, o.Compose.Stored, o.Compose.Build = preview, stored, hasBuiltImage(d.current)
-	d.describeRunning(ctx)
-	d.chooseReading()
+	d.describeDeployed()
+	d.chooseMode()
 	o.RunsJobs = false
 
 	// The number stays that of the swarm. The revision's own deploy has shown the warnings.
@@ -210,7 +210,7 @@ func (d *Deployment) reread(ctx context.Context, stored shoalapi.Variables, chan
 	if err := checkVolumes(d.current, d.stack.Services); err != nil {
 		return err
 	}
-	return runSteps(ctx, d.fitPreview, d.scaleServices, d.recordReading, d.planCopies, d.compareIgnoredInCopies)
+	return runSteps(ctx, d.fitPreview, d.scaleServices, d.recordMode, d.planCopies, d.compareIgnoredInCopies)
 }
 
 // checkComplete returns an error unless the swarm has all that the revision was made from.

@@ -17,14 +17,13 @@ import (
 // This file decides whether a service with both `image` and `build` runs a build or the registry's image (ADR 116).
 
 // labelBuildContext marks a service that runs the registry's image although it has a build section. Its value is the
-// hash that the build's context had then. Managers do not read it, and older ones refuse an unknown label below
-// "shoal." to operators.
+// hash that the build's context had then. Managers do not read it.
 const labelBuildContext = "dev.shoal.build-context"
 
 // chooseRegistryImages turns off the build sections whose services are to run the registry's image.
 func (d *Deployment) chooseRegistryImages(ctx context.Context) error {
 	for _, b := range d.stack.Builds() {
-		if !d.behavior.ObeysComposeKeys || !b.NamesRegistryImage() || len(d.listUserSpecs(b)) == 0 {
+		if !d.isComposeMode() || !b.NamesRegistryImage() || len(d.listUserSpecs(b)) == 0 {
 			continue
 		}
 

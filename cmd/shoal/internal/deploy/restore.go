@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -24,21 +23,11 @@ func (d *Deployment) Restore(ctx context.Context, request shoalapi.StackRestore,
 	if err := d.readSwarm(ctx); err != nil {
 		return err
 	}
-	if !d.state.SupportsSafeDeploys {
-		return fmt.Errorf("the data of stack %s can go back only after the swarm's upgrade to 0.5:\n"+
-			"upgrade all managers, and run 'shoal swarm finish-upgrade'", d.opts.Stack)
-	}
 
 	request.Allow, request.OnlyPlans = d.opts.Allow, true
 	plan, err := d.postRestore(ctx, request)
 	if err != nil {
 		return err
-	}
-	if plan.Before != request.Before || plan.IsUndo != request.Undo {
-		return errors.New("--before and --undo need a newer version of Shoal on the managers: run 'shoal upgrade'")
-	}
-	if request.Name != "" && plan.Name == "" {
-		return errors.New("--to NAME needs a newer version of Shoal on the managers: run 'shoal upgrade'")
 	}
 	if plan.IsUnderWay {
 		d.submitted = plan.Submitted

@@ -45,7 +45,6 @@ func (d *Deployment) Wait(ctx context.Context) error {
 		stack:           d.opts.Stack,
 		submitted:       d.submitted,
 		sentAt:          cmp.Or(d.sentAt, time.Now()),
-		isStepwise:      !d.state.TakesSubmissions,
 		outlastsUpdates: d.opts.OutlastsUpdates,
 		isTimeoutGiven:  d.opts.IsTimeoutGiven,
 		before:          d.current,
@@ -101,7 +100,7 @@ func (d *Deployment) Detach() {
 }
 
 func (d *Deployment) printOutcome(state string) {
-	isUnchanged := d.submitted.IsUnchanged || d.hasEmptyPlan && !d.state.TakesSubmissions
+	isUnchanged := d.submitted.IsUnchanged
 	for _, s := range d.current {
 		isUnchanged = isUnchanged && (cluster.Scheduled(&s.Spec) || !status.IsUpdating(&s) && !status.UpdateFailed(&s))
 	}
@@ -119,7 +118,6 @@ type rollout struct {
 	stack           string
 	submitted       shoalapi.Submitted
 	sentAt          time.Time // by the client's clock
-	isStepwise      bool      // the swarm keeps no outcome
 	outlastsUpdates bool
 	isTimeoutGiven  bool
 	before          map[string]swarm.Service // the services before the changes, by name
@@ -308,7 +306,7 @@ func (r *rollout) grantReadyTime(s serviceView) {
 	if s.isPulling {
 		r.deadline.grant("preparation", preparationTime)
 	}
-	if !cluster.BehaviorOf(s.api.Spec.Labels).HasReadyTimeout || s.isUp() || s.WaitsFor != "" {
+	if !cluster.IsComposeMode(s.api.Spec.Labels) || s.isUp() || s.WaitsFor != "" {
 		return
 	}
 

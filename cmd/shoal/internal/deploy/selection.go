@@ -43,11 +43,9 @@ func (d *Deployment) selectServices(ctx context.Context) error {
 		return nil
 	case d.opts.Prune:
 		return errors.New("only a deploy of the whole stack removes services: name none")
-	case d.opts.AcceptsCorrections &&
-		slices.Contains([]string{cluster.Corrections, cluster.BehaviorVersion}, d.opts.Services[0]):
-		return fmt.Errorf("the version needs an equals sign: write --accept-corrections=%s", d.opts.Services[0])
-	case d.opts.AcceptsCorrections, d.opts.AcceptsReading,
-		len(d.current) > 0 && (readingOf(d.current) == compose.ReadingCompose) != d.behavior.IsComposeMode:
+	case d.opts.AcceptsCorrections:
+		return errors.New("only a deploy of the whole stack corrects misread values: name no service")
+	case len(d.current) > 0 && (modeOf(d.current) == compose.ModeCompose) != d.isComposeMode():
 		return errors.New("only a deploy of the whole stack changes its compatibility mode: name no service")
 	}
 
@@ -93,10 +91,6 @@ func (d *Deployment) planOrphans(context.Context) error {
 	spared, orphans := d.splitLeftovers()
 	d.spared = spared
 	d.opts.Prune = len(orphans) > 0
-	if d.opts.Prune && len(d.spared) > 0 && !d.state.SupportsSafeDeploys {
-		return fmt.Errorf("a swarm before version 0.5 would also remove %s:\nupgrade it, or run 'shoal service rm %s'",
-			text.List(d.spared), strings.Join(orphans, " "))
-	}
 	return nil
 }
 

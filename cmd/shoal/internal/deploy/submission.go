@@ -40,7 +40,7 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		RunsJobs:      d.opts.RunsJobs,
 		TakesRejected: d.opts.Resolve == ResolveAlways,
 		Allow:         slices.DeleteFunc(slices.Clone(d.opts.Allow), isOwnGuard),
-		OnlyWarns:     d.opts.WarnsInSwarmReading && !d.behavior.IsComposeMode,
+		OnlyWarns:     d.opts.WarnsInSwarmMode && !d.isComposeMode(),
 		ListsLosses:   d.opts.ListsLosses,
 		LoopbackPorts: d.opts.LoopbackPorts,
 		IsUnfinished:  p == forRefusals,
@@ -59,9 +59,7 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		sub.PlannedOn = new(deployed.Latest(d.state).Number)
 	}
 
-	if err := d.addVariables(&sub); err != nil {
-		return sub, err
-	}
+	d.addVariables(&sub)
 
 	for _, name := range slices.Sorted(maps.Keys(d.stack.Networks)) {
 		n := d.stack.Networks[name]
@@ -85,7 +83,6 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 			return sub, err
 		}
 
-		d.applyAdditions(&s)
 		sub.Services = append(sub.Services, s)
 	}
 
@@ -101,13 +98,13 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 	if p == forRefusals {
 		fillInUnmade(c)
 	}
+	if d.isDryRun {
+		keepUnmigratedLabels(&spec, new(d.current[spec.Name].Spec))
+	}
 
-	// An older manager would refuse the label to an operator. A preview must not make production's name ambiguous.
-	// An older stack's job would run again for a new label.
+	// A preview must not make production's name ambiguous.
 	name := d.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
-	isOlderJob := cluster.IsJob(&spec) && !d.behavior.NamesJobContainers
-	takesName := cluster.BehaviorOf(spec.Labels).HasContainerNames && !isOlderJob
-	if name != "" && takesName && d.state.SupportsSafeDeploys && d.preview.ID == "" {
+	if name != "" && cluster.IsComposeMode(spec.Labels) && d.preview.ID == "" {
 		spec.Labels[cluster.LabelContainerName] = name
 	}
 
@@ -173,8 +170,6 @@ func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (a
 	leavesBuild := spec.Labels[labelBuildContext] != "" && cluster.IsSwarmImage(cluster.ImageOf(&old))
 	isSame := old.Labels[convert.LabelImage] == c.Image && !leavesBuild
 
-	// Only a swarm that takes submissions keeps a followed tag from a digest that it has rolled back.
-	keeps := isSame && cluster.FollowsTag(&old) && !d.state.TakesSubmissions && resolve != ResolveAlways
 	if isSame && cluster.IsSwarmTag(cluster.ImageOf(&old)) { // the manager answers from its records
 		skipsRegistry = false
 		if d.opts.TakesPushes {
@@ -183,9 +178,9 @@ func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (a
 	}
 
 	switch {
-	case cluster.IsSwarmImage(c.Image) && !keeps: // no registry knows it
+	case cluster.IsSwarmImage(c.Image): // no registry knows it
 		return false, false
-	case isSame && (keeps || resolve != ResolveAlways || skipsRegistry):
+	case isSame && (resolve != ResolveAlways || skipsRegistry):
 		c.Image = old.TaskTemplate.ContainerSpec.Image // keep the digest
 		placement, had := spec.TaskTemplate.Placement, old.TaskTemplate.Placement
 		isPinned := strings.Contains(c.Image, "@")

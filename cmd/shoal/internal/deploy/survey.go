@@ -15,7 +15,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/stepwise"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/tasklog"
@@ -36,7 +35,7 @@ type Survey struct {
 	tasks    map[string][]swarm.Task  // by service ID
 }
 
-// TakeSurvey reads the state of a stack, also from a daemon that does not judge its services.
+// TakeSurvey reads the state of a stack.
 func TakeSurvey(ctx context.Context, cli command.Cli, name string) (_ *Survey, err error) {
 	s := &Survey{name: name}
 	s.Stack, err = Inspect(ctx, cli, name)
@@ -49,13 +48,7 @@ func TakeSurvey(ctx context.Context, cli command.Cli, name string) (_ *Survey, e
 		return nil, err
 	}
 
-	services := slices.Collect(maps.Values(s.services))
-	s.tasks, err = deployed.Tasks(ctx, cli.Client(), services)
-	if err == nil && len(s.Services) == 0 {
-		now := daemon.ReadClock(ctx, cli.Client())()
-		s.Services, err = stepwise.Judge(ctx, cli, services, s.tasks, now, status.Patience{Exits: status.DeployExits})
-	}
-
+	s.tasks, err = deployed.Tasks(ctx, cli.Client(), slices.Collect(maps.Values(s.services)))
 	slices.SortFunc(s.Services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
 	return s, err
 }
@@ -95,35 +88,6 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 	}
 
 	printHandChanges(cli.Out(), "\nChanges by hand that the next deploy undoes:", s.name, s.ChangesByHand)
-}
-
-// behaviorOffer lists the behavior changes of [cluster.BehaviorVersion].
-const behaviorOffer = `
-This stack lacks the behavior changes of %[1]s:
-  - Deploys wait until tasks are reachable, and roll back if they fail.
-  - A restarted replica keeps its container's files.
-  - A single replica with a volume keeps its address.
-  - Tasks that write to one volume run on one node.
-  - Services with the same image prefer different nodes.
-  - Untracked ./ files keep their modes and owners.
-To get them, which may restart services, run in the project's folder:
-  shoal deploy --accept-corrections=%[1]s
-`
-
-// OfferSafeDeploys returns how a stack in the mode compose gets the behavior changes of 0.5, or "" if it has them.
-func (s *Survey) OfferSafeDeploys() string {
-	isCompose := false
-	for _, service := range s.services {
-		if cluster.BehaviorOf(service.Spec.Labels).Version == cluster.BehaviorVersion {
-			return ""
-		}
-		isCompose = isCompose || cluster.BehaviorOf(service.Spec.Labels).IsComposeMode
-	}
-
-	if !isCompose || !s.SupportsSafeDeploys {
-		return ""
-	}
-	return fmt.Sprintf(behaviorOffer, cluster.BehaviorVersion)
 }
 
 func (s *Survey) describeRevision() string {
@@ -175,7 +139,7 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 }
 
 // describeProgress returns how far a service's current spec has come, or a better word for a service that is down or
-// rightly runs nothing. Scripts read these words, and a manager of version 0.6 gives no others.
+// rightly runs nothing. Scripts read these words.
 func (s *Survey) describeProgress(service shoalapi.StackService) string {
 	switch api := s.services[service.Name]; {
 	case s.IsStale:
@@ -316,7 +280,7 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	}
 
 	switch latest := deployed.Latest(s.Stack).Number; {
-	case service.ID == "" || service.Revision == latest || !s.TakesSubmissions:
+	case service.ID == "" || service.Revision == latest:
 	case service.Revision > 0:
 		notes = append(notes, fmt.Sprintf("runs revision %d", service.Revision))
 	case s.describeProgress(service) != "stopped" && !service.Steps.Held:
@@ -344,7 +308,7 @@ func (s *Survey) FindCause(service shoalapi.StackService) string {
 		return service.Findings[i].String()
 	}
 
-	// A daemon of an older version makes no diagnosis.
+	// Without a finding, the newest error of a task is the best hint.
 	var last swarm.TaskStatus
 	for _, t := range s.tasks[service.ID] {
 		if t.Status.Err != "" && !t.Status.Timestamp.Before(last.Timestamp) {

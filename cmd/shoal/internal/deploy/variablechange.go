@@ -3,7 +3,6 @@ package deploy
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -80,12 +79,6 @@ func (d *Deployment) readImport(
 	for _, warning := range warnings {
 		d.progress.Warnf("%s", warning)
 	}
-	if len(change.Templates) > 0 && !stored.SupportsTemplates {
-		d.progress.Warnf("the value of %s will not follow the variables that it refers to, because that needs a "+
-			"swarm of version 0.6: import the file again after 'shoal upgrade' and 'shoal swarm finish-upgrade'",
-			text.ListSome(slices.Sorted(maps.Keys(change.Templates)), maxListedVariables))
-		change.Templates = nil
-	}
 	return change, nil
 }
 
@@ -118,7 +111,7 @@ func (d *Deployment) findImportProject(
 	}
 
 	reader := Deployment{opts: opts, state: d.state, current: d.current}
-	reader.chooseReading()
+	reader.chooseMode()
 	return reader.opts.Compose, nil
 }
 

@@ -3,13 +3,12 @@ package deploy
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
@@ -38,12 +37,12 @@ func (s VariableStore) path() string {
 func (s VariableStore) Fetch(ctx context.Context, withValues bool) (stored shoalapi.Variables, err error) {
 	path := fmt.Sprintf("%s&values=%t", s.path(), withValues)
 	_, err = daemon.DoJSON(ctx, s.Cli, http.MethodGet, path, daemon.MaxLongResponse, &stored)
-	return stored, explainVariablesError(err)
+	return stored, daemon.WithoutPreamble(err)
 }
 
 // Change stores a change without deploying.
 func (s VariableStore) Change(ctx context.Context, change cluster.VariableChange) error {
-	return explainVariablesError(daemon.SendJSON(ctx, s.Cli, http.MethodPost, s.path(), change, nil))
+	return daemon.WithoutPreamble(daemon.SendJSON(ctx, s.Cli, http.MethodPost, s.path(), change, nil))
 }
 
 // ListUndeployed returns the variables that were stored or removed after the latest revision had read them.
@@ -63,11 +62,7 @@ func (s VariableStore) ListUndeployed(ctx context.Context) []cluster.VariableID 
 
 // RemoveAll deletes the variables and the generated secrets.
 func (s VariableStore) RemoveAll(ctx context.Context) error {
-	return explainVariablesError(daemon.SendJSON(ctx, s.Cli, http.MethodDelete, s.path(), nil, nil))
-}
-
-func explainVariablesError(err error) error {
-	return daemon.WithoutPreamble(daemon.ExplainOldManager(err, "storing variables"))
+	return daemon.WithoutPreamble(daemon.SendJSON(ctx, s.Cli, http.MethodDelete, s.path(), nil, nil))
 }
 
 // readVariables gives the loader what the swarm has of the stack's variables and secrets. It follows readSwarm, which
@@ -100,65 +95,13 @@ func (d *Deployment) readVariables(ctx context.Context) (err error) {
 	return d.useStoredFiles(ctx)
 }
 
-// describeRunning tells the loader what the stack runs, so that the stack may keep what a new stack cannot get.
-func (d *Deployment) describeRunning(ctx context.Context) {
+// describeDeployed tells the loader what the stack runs, so that the stack may keep what a new stack cannot get.
+func (d *Deployment) describeDeployed() {
 	opts := &d.opts.Compose
 	opts.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
-	if len(d.current) == 0 {
-		return
+	opts.DeployedMounts = func(service string) []mount.Mount {
+		return cmp.Or(d.current[service].Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
 	}
-
-	opts.Running = &compose.Running{
-		FindService: func(name string) *swarm.ServiceSpec {
-			if service, exists := d.current[d.opts.Stack+"_"+name]; exists {
-				return &service.Spec
-			}
-			return nil
-		},
-		HasWarned:     d.hasWarned,
-		IgnoresDotEnv: func(names []string) bool { return d.ignoresDotEnv(ctx, names) },
-	}
-}
-
-// hasWarned is [compose.Running.HasWarned].
-func (d *Deployment) hasWarned(text string) bool {
-	hasText := func(warning string) bool { return strings.Contains(warning, text) }
-	return slices.ContainsFunc(listLastDeployWarnings(d.state), hasText)
-}
-
-// listLastDeployWarnings returns the warnings of the deploy whose files are in force. Those of any earlier deploy would
-// not do: the user may have corrected a file since, and the stack would then lose its values.
-func listLastDeployWarnings(state shoalapi.Stack) []string {
-	newest := findRevisionInForce(state)
-	for _, r := range slices.Backward(state.Revisions) {
-		// A change of variables, an image update and a rollback take their files from an earlier revision.
-		keepsFiles := strings.HasSuffix(r.Origin, "(variables)") || strings.HasPrefix(r.Origin, "tag ")
-		if r.Number > newest || r.WentBack || keepsFiles {
-			continue
-		}
-		if _, err := fmt.Sscanf(r.Origin, "rollback to %d", &newest); err == nil {
-			continue
-		}
-
-		return r.Warnings
-	}
-	return nil
-}
-
-// ignoresDotEnv is [compose.Running.IgnoresDotEnv]. Only a revision's warning shows that its .env was invalid, and not
-// merely without these names.
-func (d *Deployment) ignoresDotEnv(ctx context.Context, names []string) bool {
-	if !d.hasWarned(compose.IgnoredDotEnvWarning) {
-		return false
-	}
-
-	revision, err := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, findRevisionInForce(d.state))
-	if err != nil || revision.Variables == nil {
-		return false
-	}
-
-	hadValue := func(name string) bool { return !slices.Contains(revision.Variables.Unset, name) }
-	return !slices.ContainsFunc(names, hadValue)
 }
 
 // warnOfStaleEnvMounts names the mounted env files in which a program would find other values than the swarm stores.
@@ -191,16 +134,9 @@ func (d *Deployment) useStoredFiles(ctx context.Context) error {
 func (d *Deployment) MissingVariables() []string { return d.missingVariables }
 
 // addVariables completes a submission with its generated secrets, and with how its files were read.
-func (d *Deployment) addVariables(sub *shoalapi.Submission) error {
+func (d *Deployment) addVariables(sub *shoalapi.Submission) {
 	if d.preview.ID == "" {
 		sub.GeneratedSecrets = d.stack.GeneratedSecrets
-	}
-	if !d.state.SupportsSafeDeploys {
-		if len(sub.GeneratedSecrets) > 0 {
-			return errors.New("x-generate needs a swarm of version 0.5: create the file of secret " +
-				sub.GeneratedSecrets[0].Name + ",\nor run 'shoal upgrade', then 'shoal swarm finish-upgrade'")
-		}
-		return nil
 	}
 
 	use := d.stack.VariableUse(d.opts.Commit != nil)
@@ -213,13 +149,12 @@ func (d *Deployment) addVariables(sub *shoalapi.Submission) error {
 			sub.PlannedOn = &r.latest
 		}
 	}
-	return nil
 }
 
 // suggestImport tells the first deploy that reads an untracked env file that other clones will lack it.
 func (d *Deployment) suggestImport(ctx context.Context) error {
 	isFromFolder := d.opts.FindsProject && d.opts.Commit == nil && d.preview.ID == ""
-	if !isFromFolder || !d.state.SupportsSafeDeploys || d.hasEmptyPlan {
+	if !isFromFolder || d.hasEmptyPlan {
 		return nil
 	}
 	if len(d.stack.VariableUse(false).Local) == 0 || d.hasUsedLocalValues(ctx) {

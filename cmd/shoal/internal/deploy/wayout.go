@@ -99,9 +99,7 @@ func (f failure) findRestore() *shoalapi.StackRestore {
 		return nil
 	}
 
-	// Managers before 0.6 do not say which they would choose.
-	target := stack.Checkpoints[len(stack.Checkpoints)-1]
-	isKnown := target.Option == "" && target.Revision == stack.RollbackTarget
+	target, isKnown := stack.Checkpoints[len(stack.Checkpoints)-1], false
 	for _, c := range stack.Checkpoints {
 		if c.IsChosen {
 			target, isKnown = c, !wasLiveSince(stack, c.Revision)

@@ -86,25 +86,12 @@ func runAdd(ctx context.Context, dockerCLI command.Cli, zone string, flags *pfla
 		return err
 	}
 
-	isCloudflare := strings.EqualFold(spec.Provider, cluster.ProviderCloudflare)
-	if isCloudflare { // an older leader would call it invalid
-		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "provider cloudflare"); err != nil {
-			return err
-		}
-	}
-
-	if spec.Standby { // an older leader would ignore it
-		if _, err := daemon.CheckFeature(ctx, dockerCLI, cluster.StandbyFeature); err != nil {
-			return err
-		}
-	}
-
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathDNSZones, spec, nil); err != nil {
 		return err
 	}
 
 	fmt.Fprintln(dockerCLI.Out(), spec.Name)
-	if isCloudflare {
+	if strings.EqualFold(spec.Provider, cluster.ProviderCloudflare) {
 		fmt.Fprintln(dockerCLI.Err(), originNotice)
 	}
 	return nil
@@ -200,7 +187,7 @@ written to the standby's volumes stays there.`,
 			for _, name := range names {
 				path := shoalapi.PathDNSReclaim.For(name)
 				if err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, struct{}{}, nil); err != nil {
-					return daemon.ExplainOldManager(err, cluster.StandbyFeature.Name)
+					return err
 				}
 				fmt.Fprintln(dockerCLI.Out(), name)
 			}

@@ -107,8 +107,8 @@ func runDoctor(ctx context.Context, dockerCLI command.Cli, host func() *doctor.H
 	return nil
 }
 
-// askDaemon has the daemon examine its host. If it refuses the trials, being older or behind a proxy that allows only
-// reading, the report says so.
+// askDaemon has the daemon examine its host. If the connection may only read, as behind a proxy, the report says that
+// the trials were left out.
 func askDaemon(ctx context.Context, dockerCLI command.Cli, o options) (*doctor.Report, error) {
 	var report doctor.Report
 	ask := func(method string) error {
@@ -121,16 +121,11 @@ func askDaemon(ctx context.Context, dockerCLI command.Cli, o options) (*doctor.R
 		return &report, ask(http.MethodGet)
 	}
 
-	skipped := doctor.Finding{Check: "trials", Level: doctor.Warning}
-	switch err := ask(http.MethodPost); {
-	case daemon.LacksRoute(err):
-		skipped.Found, skipped.Remedy = "not made: this daemon is too old for them", "shoal upgrade"
-	case errdefs.IsPermissionDenied(err):
-		skipped.Found = "not made: this connection may only read"
-	default:
+	if err := ask(http.MethodPost); !errdefs.IsPermissionDenied(err) {
 		return &report, err
 	}
 
+	skipped := doctor.Finding{Check: "trials", Level: doctor.Warning, Found: "not made: this connection may only read"}
 	err := ask(http.MethodGet)
 	report.Findings = append(report.Findings, skipped)
 	return &report, err

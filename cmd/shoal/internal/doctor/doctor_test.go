@@ -20,30 +20,29 @@ type apiCLI struct {
 func (c apiCLI) Client() client.APIClient { return c.api }
 
 func TestRefusedTrialsLeaveTheOtherChecks(t *testing.T) {
-	for status, want := range map[int]string{http.StatusNotFound: "too old", http.StatusForbidden: "may only read"} {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.Method == http.MethodPost {
-				http.Error(w, `{"message": "page not found"}`, status)
-				return
-			}
-
-			io.WriteString(w, `{"Findings": [{"Check": "daemon", "Level": "ok"}]}`)
-		}))
-		defer server.Close()
-
-		api, err := client.New(client.WithHost("tcp://" + server.Listener.Addr().String()))
-		if err != nil {
-			t.Fatal(err)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			http.Error(w, `{"message": "forbidden"}`, http.StatusForbidden)
+			return
 		}
 
-		dockerCLI, err := command.NewDockerCli()
-		if err != nil {
-			t.Fatal(err)
-		}
+		io.WriteString(w, `{"Findings": [{"Check": "daemon", "Level": "ok"}]}`)
+	}))
+	defer server.Close()
 
-		report, err := askDaemon(t.Context(), apiCLI{dockerCLI, api}, options{})
-		if err != nil || len(report.Findings) != 2 || !strings.Contains(report.Findings[1].Found, want) {
-			t.Errorf("status %d: got %+v and %v, want a warning with %q", status, report, err, want)
-		}
+	api, err := client.New(client.WithHost("tcp://" + server.Listener.Addr().String()))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	dockerCLI, err := command.NewDockerCli()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	const want = "may only read"
+	report, err := askDaemon(t.Context(), apiCLI{dockerCLI, api}, options{})
+	if err != nil || len(report.Findings) != 2 || !strings.Contains(report.Findings[1].Found, want) {
+		t.Errorf("got %+v and %v, want a warning with %q", report, err, want)
 	}
 }

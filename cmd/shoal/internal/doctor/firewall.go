@@ -21,8 +21,8 @@ const (
 	maxParallel     = 16
 )
 
-// ExamineFirewall returns the findings about a node's firewall. One before version 0.4.0 adds its other checks.
-func ExamineFirewall(ctx context.Context, cli command.Cli, nodeID string) ([]doctor.Finding, error) {
+// examineFirewall returns the findings about a node's firewall.
+func examineFirewall(ctx context.Context, cli command.Cli, nodeID string) ([]doctor.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, firewallTimeout)
 	defer cancel()
 
@@ -56,7 +56,7 @@ func warnOfClosedPorts(ctx context.Context, cli command.Cli, check string, nodes
 	findings := make([][]doctor.Finding, len(nodes))
 	for i, n := range nodes {
 		g.Go(func() (err error) {
-			findings[i], err = ExamineFirewall(ctx, cli, n.ID)
+			findings[i], err = examineFirewall(ctx, cli, n.ID)
 			return err
 		})
 	}

@@ -29,15 +29,6 @@ func (c *copyClient) SwarmInit(ctx context.Context, o client.SwarmInitOptions) (
 	return result, errPreviewed
 }
 
-// NetworkPrune passes on an old daemon's refusal, which `system prune` would ignore.
-func (c *copyClient) NetworkPrune(
-	ctx context.Context,
-	o client.NetworkPruneOptions,
-) (client.NetworkPruneResult, error) {
-	result, err := c.APIClient.NetworkPrune(ctx, o)
-	return result, explainOldDaemon(err)
-}
-
 // `system prune` changes the swarm only by its networks. The following are its other steps.
 
 func (c *copyClient) ContainerPrune(

@@ -112,9 +112,6 @@ func (c *Cli) addDryRunFlag(cmd *cobra.Command, o options) {
 		if err != nil {
 			return err
 		}
-		if len(changes) == 0 && o.needs != "" { // daemons up to 0.2.0 do not compare tokens and keys
-			return errOldDaemon
-		}
 
 		if cmd.Parent().Name() == "service" {
 			c.hideValuesOfStacks(cmd.Context(), changes)

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -153,12 +152,12 @@ func (c *Cli) preview(cmd *cobra.Command, args []string, run runFunc, o options)
 func (c *Cli) listChanges(ctx context.Context, run func() error, o options) ([]shoalapi.DryRunChange, error) {
 	id, discard, err := c.createCopy(ctx, o)
 	if err != nil {
-		return nil, explainOldDaemon(err)
+		return nil, err
 	}
 	defer discard()
 
 	if err := c.runOnCopy(run, id, o); err != nil {
-		return nil, explainOldDaemon(err)
+		return nil, err
 	}
 
 	return c.fetchChanges(ctx, id, o)
@@ -183,18 +182,6 @@ const (
 	turnTimeout  = 30 * time.Second
 	turnInterval = 500 * time.Millisecond
 )
-
-// oldRefusal ends the message with which daemons up to 0.2.0 refuse a request that they cannot preview.
-const oldRefusal = "a dry run covers only the swarm's services, nodes, networks, secrets, configs and settings"
-
-var errOldDaemon = errors.New("the daemon's version cannot preview this command, and changed nothing: upgrade it")
-
-func explainOldDaemon(err error) error {
-	if errdefs.IsNotImplemented(err) && strings.HasSuffix(err.Error(), oldRefusal) {
-		return errOldDaemon
-	}
-	return err
-}
 
 // Preflight silently dry-runs a command and returns its error, so that a command with several steps can fail before
 // it changes anything. ok is false if the daemon does not support dry runs, like Docker's; that is no error.
@@ -248,9 +235,6 @@ func (c *Cli) createCopy(ctx context.Context, o options) (id string, discard fun
 		if !errdefs.IsResourceExhausted(err) || time.Now().After(deadline) || wait.Sleep(ctx, turnInterval) != nil {
 			break
 		}
-	}
-	if errdefs.IsNotFound(err) {
-		return "", nil, errOldDaemon
 	}
 	if err != nil {
 		return "", nil, err

@@ -30,7 +30,7 @@ func (c *Cli) hideValuesOfStacks(ctx context.Context, changes []shoalapi.DryRunC
 			continue
 		}
 
-		var stored shoalapi.Variables // an older daemon stores none
+		var stored shoalapi.Variables
 		_, _ = daemon.DoJSON(ctx, c.Cli, http.MethodGet, shoalapi.PathStackVariables.For(stack), maxChangesSize, &stored)
 		if len(stored.Files) > 0 {
 			hideValues(change)

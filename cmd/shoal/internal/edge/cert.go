@@ -20,7 +20,6 @@ import (
 )
 
 const (
-	certFeature = "an own certificate"
 	// issuerWidth keeps the usual row within 80 columns.
 	issuerWidth = 20
 	// shownHosts is how many names a sentence lists.
@@ -57,7 +56,7 @@ func runCertAdd(ctx context.Context, dockerCLI command.Cli, secret string) error
 	var cert shoalapi.EdgeCertificate
 	path := shoalapi.PathEdgeCertificate.For(secret)
 	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodPost, path, maxStatusBytes, &cert); err != nil {
-		return daemon.ExplainOldManager(err, certFeature)
+		return err
 	}
 
 	PrintCertificate(dockerCLI, &cert)
@@ -98,7 +97,7 @@ func newCertListCommand(dockerCLI command.Cli) *cobra.Command {
 			path := shoalapi.PathEdgeCertificates
 			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxStatusBytes, &certs)
 			if err != nil {
-				return daemon.ExplainOldManager(err, certFeature)
+				return err
 			}
 
 			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printCertificates(w, certs) }, certs...)
@@ -152,7 +151,7 @@ func runCertRemove(ctx context.Context, dockerCLI command.Cli, secret string) er
 
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodDelete, shoalapi.PathEdgeCertificate.For(secret), "", nil)
 	if err != nil {
-		return daemon.ExplainOldManager(err, certFeature)
+		return err
 	}
 
 	fmt.Fprintln(dockerCLI.Out(), secret)

@@ -85,10 +85,7 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
-	if err := daemon.ApplyFromFlag(ctx, dockerCLI, flags, &spec.From); err != nil {
-		return err
-	}
-	if err := checkManagers(ctx, dockerCLI, status.Spec, spec); err != nil {
+	if err := daemon.ApplyFromFlag(flags, &spec.From); err != nil {
 		return err
 	}
 
@@ -105,21 +102,6 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 	}
 
 	return reportStart(ctx, dockerCLI, spec)
-}
-
-// checkManagers refuses settings that an older leader would drop, before it stores the others.
-func checkManagers(ctx context.Context, dockerCLI command.Cli, old, spec cluster.EdgeSpec) (err error) {
-	switch {
-	case spec.EABKeyID != "" || spec.EABSecret != "":
-		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--eab-kid")
-	case spec.TrustCloudflare:
-		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--trusted-proxy cloudflare")
-	case spec.AccessLog != old.AccessLog && spec.AccessLog != httproute.LogOff:
-		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--access-log")
-	case spec.LogAddresses:
-		_, err = daemon.CheckLevel4(ctx, dockerCLI, "--log-addresses")
-	}
-	return err
 }
 
 // applyFlags returns spec with the options that the user gave.

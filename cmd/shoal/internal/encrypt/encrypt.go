@@ -101,7 +101,7 @@ func AddWarning(cmd *cobra.Command, cli command.Cli) {
 
 // AddInitFlag adds --encrypt to `swarm init`, and makes it say if the new swarm is encrypted. Package amend sends it.
 func AddInitFlag(initCmd *cobra.Command, cli command.Cli) {
-	on := initCmd.Flags().Bool(Flag, false, NewSwarmUsage)
+	initCmd.Flags().Bool(Flag, false, NewSwarmUsage)
 
 	run := initCmd.RunE
 	initCmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -111,12 +111,6 @@ func AddInitFlag(initCmd *cobra.Command, cli command.Cli) {
 					shoalapi.EncryptCommand)
 			}
 			return run(cmd, args)
-		}
-
-		if *on {
-			if _, err := Describe(cmd.Context(), cli); daemon.LacksRoute(err) { // it would ignore the label
-				return errors.New("--encrypt needs a newer version of Shoal on this host")
-			}
 		}
 
 		if err := run(cmd, args); err != nil {
@@ -182,11 +176,6 @@ func setLabel(ctx context.Context, cli command.Cli, value string) error {
 
 // Switch has all networks of the swarm encrypted, or joins a switch that is under way, and follows it to its end.
 func Switch(ctx context.Context, cli command.Cli) error {
-	level, err := daemon.CheckLevel4(ctx, cli, "encrypting the swarm")
-	if err != nil {
-		return err
-	}
-
 	before, err := Describe(ctx, cli)
 	if err != nil {
 		return err
@@ -196,11 +185,6 @@ func Switch(ctx context.Context, cli command.Cli) error {
 		if err := setLabel(ctx, cli, cluster.EncryptPreparing); err != nil {
 			return err
 		}
-	}
-
-	if level.EndsUpgrade {
-		Warn(cli, fmt.Sprintf("this raises the swarm's feature level from %d to %d, after which no manager can go "+
-			"back to an older version", level.Level, cluster.Level4))
 	}
 
 	plain := daemon.Printable(text.ListSome(before.Plain, shownNetworks))

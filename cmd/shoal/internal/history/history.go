@@ -208,12 +208,6 @@ func (s *section) fetch(ctx context.Context, cli command.Cli, name string, from,
 	}
 
 	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathMetrics+"?"+query.Encode(), maxResponse, &s.Result)
-	if daemon.LacksRoute(err) {
-		return errors.New("this daemon keeps no metrics history: upgrade it, or ask a manager with a newer Shoal")
-	}
-	if s.drawn.OfRequests() || s.sort.OfRequests() {
-		err = daemon.ExplainOldRefusal(ctx, cli, err, "the history of requests")
-	}
 
 	largestFirst := func(a, b usage.Series) int { return cmp.Compare(b.Summary[s.sort], a.Summary[s.sort]) }
 	slices.SortStableFunc(s.Series, largestFirst)

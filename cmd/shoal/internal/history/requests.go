@@ -23,9 +23,6 @@ func showRequests(ctx context.Context, cli command.Cli, o options) error {
 	var res shoalapi.Requests
 	path := shoalapi.PathRequests + "?" + url.Values{"service": {o.name}}.Encode()
 	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, path, maxResponse, &res)
-	if daemon.LacksRoute(err) {
-		return errors.New("this daemon counts no requests: upgrade it, or ask a manager with a newer Shoal")
-	}
 	if err != nil {
 		return err
 	}

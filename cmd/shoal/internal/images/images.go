@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -70,21 +69,15 @@ func chooseFormat(flags *pflag.FlagSet, args []string) (format string, err error
 	return format, nil
 }
 
-// List returns the images that the swarm keeps. The swarm of an older daemon has none.
+// List returns the images that the swarm keeps.
 func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err error) {
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &all)
-	if errdefs.IsNotFound(err) || errdefs.IsNotImplemented(err) {
-		return nil, nil
-	}
 	return all, err
 }
 
 func runList(ctx context.Context, cli command.Cli, format string) error {
 	var all []shoalapi.SwarmImage
 	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &all)
-	if errdefs.IsNotFound(err) {
-		return errors.New("the daemon's version keeps no images for the swarm: run 'shoal upgrade'")
-	}
 	if err != nil {
 		return err
 	}

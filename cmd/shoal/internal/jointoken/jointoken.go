@@ -26,10 +26,7 @@ import (
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
-const (
-	feature          = "a one-time join token"
-	maxResponseBytes = 1 << 20
-)
+const maxResponseBytes = 1 << 20
 
 type options struct {
 	once, list bool
@@ -110,7 +107,7 @@ func createToken(
 	request := shoalapi.JoinTokenRequest{Role: role, Digest: cluster.HashToken(token), Lifetime: lifetime}
 	err = daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathJoinTokens, request, nil)
 	if err != nil || dryrun.IsActive(dockerCLI) {
-		return daemon.ExplainOldManager(err, feature)
+		return err
 	}
 
 	if quiet {
@@ -140,7 +137,7 @@ func listTokens(ctx context.Context, dockerCLI command.Cli, quiet bool) error {
 	var tokens []shoalapi.JoinTokenStatus
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathJoinTokens, maxResponseBytes, &tokens)
 	if err != nil {
-		return daemon.ExplainOldManager(err, feature)
+		return err
 	}
 
 	format := ""
@@ -162,7 +159,7 @@ func printTokens(w io.Writer, tokens []shoalapi.JoinTokenStatus) {
 func revokeToken(ctx context.Context, dockerCLI command.Cli, id string) error {
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodDelete, shoalapi.PathJoinToken.For(id), "", nil)
 	if err != nil {
-		return daemon.ExplainOldManager(err, feature)
+		return err
 	}
 	defer resp.Body.Close()
 

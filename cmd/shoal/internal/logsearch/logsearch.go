@@ -150,9 +150,6 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 	}
 
 	err = s.run()
-	if asksForAccessLog(o.query) {
-		err = daemon.ExplainOldRefusal(c.Context(), dockerCLI, err, "the access log")
-	}
 	if status, ok := errors.AsType[cli.StatusError](err); ok && status.StatusCode == exitNoMatch {
 		hints := slices.Concat(logquery.Hints(o.query...),
 			hintAtServices(c.Context(), dockerCLI, o.query), hintAtAccessLog(c.Context(), dockerCLI, o.query))

@@ -3,27 +3,14 @@ package machines
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"shoal.dev/shoal/internal/lib/dockersocket"
 )
 
-// firstAsDocker is the first version whose daemon.json may have [dockersocket.Key].
-const firstAsDocker = "0.4.0-dev"
-
 // checkAsDocker returns what stands in the way of --as-docker, which --force does not pass.
 func (u *upRun) checkAsDocker(context.Context) error {
 	return u.forEach(func(m *machine) error {
-		version := m.facts.Version
-		if m.isBare() {
-			version = u.source.version
-		}
-
-		switch {
-		case !m.asDocker:
-		case isDowngrade(firstAsDocker, version):
-			return fmt.Errorf("--as-docker needs a newer Shoal than %s; first run: shoal upgrade", version)
-		case m.facts.SocketObstacle != "":
+		if m.asDocker && m.facts.SocketObstacle != "" {
 			return errors.New("--as-docker: " + m.facts.SocketObstacle)
 		}
 		return nil

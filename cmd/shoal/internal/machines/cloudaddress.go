@@ -18,8 +18,7 @@ func (r *cloudRun) RecordAddress(ctx context.Context, address string) error {
 	return recordPublicAddress(ctx, r.swarm.api, address)
 }
 
-// recordPublicAddress sets [cluster.LabelPublicAddress], unless address is empty or the swarm has it already. Managers
-// of 0.6.0 store the label without reading it.
+// recordPublicAddress sets [cluster.LabelPublicAddress], unless address is empty or the swarm has it already.
 func recordPublicAddress(ctx context.Context, api client.APIClient, address string) error {
 	if address == "" {
 		return nil

@@ -181,19 +181,13 @@ func (r *cloudRun) ListProtected(ctx context.Context) (protected []string, err e
 		return nil, err
 	}
 
-	names := map[string]bool{}
-	for _, s := range services {
-		names[s.Spec.Labels[labelStack]] = true
-	}
-	delete(names, "")
-
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	for _, name := range slices.Sorted(maps.Keys(names)) {
+	for _, name := range stackNames(services) {
 		var stack shoalapi.Stack
 		path := shoalapi.PathStack.For(name)
 		_, err := daemon.DoJSON(ctx, r.manager(), http.MethodGet, path, daemon.MaxLongResponse, &stack)
-		if err != nil && !daemon.LacksRoute(err) {
+		if err != nil {
 			return nil, err
 		}
 

@@ -48,6 +48,10 @@ func startDownload(ctx context.Context, to string) (*download, error) {
 		}
 	}
 
+	if err := checkInstallable(version); err != nil {
+		return nil, err
+	}
+
 	sums, err := p.FetchChecksums(ctx, version)
 	if err != nil {
 		return nil, errorOn("release "+version, err)

@@ -263,20 +263,6 @@ func TestOlderLatestIsRefused(t *testing.T) {
 	wantResult(t, "below the client", "", checkLatest("0.2.0", running("0.1.0")), "but this client has")
 }
 
-func TestOldArchiveCannotStandInForAPackage(t *testing.T) {
-	archive := filepath.Join(t.TempDir(), "shoal_0.1.0-dev.1310+c7b18bf9_amd64.tar.zst")
-	if err := os.WriteFile(archive, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
-
-	src, err := openSource(archive, io.Discard)
-	if err == nil {
-		_, err = src.read("amd64", release.Deb)
-	}
-
-	wantResult(t, "a package", "", err, "amd64.deb is not in")
-}
-
 func TestDownloadMeter(t *testing.T) {
 	for isTerminal, want := range map[bool]string{
 		false: "f: 0 of 12 MB\nf: 11 of 12 MB\nf: 12 of 12 MB\n",

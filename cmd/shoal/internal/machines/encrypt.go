@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/pflag"
 
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -32,7 +31,6 @@ func (u *upRun) newSwarmSpec() (spec swarm.Spec) {
 	}
 
 	switch {
-	case !u.source.supportsLevel4(): // it would store the label, and send plain text
 	case u.encrypt != nil:
 		spec.Labels = map[string]string{cluster.LabelEncrypt: strconv.FormatBool(*u.encrypt)}
 	case slices.ContainsFunc(u.machines, needsEncryption):
@@ -48,8 +46,6 @@ func (u *upRun) settleEncryption(ctx context.Context) error {
 	isAsked := u.encrypt != nil && *u.encrypt
 	e, err := encrypt.Describe(ctx, manager)
 	switch {
-	case daemon.LacksRoute(err) && !isAsked:
-		u.warnOfOlderPlainText()
 	case isAsked && (err != nil || !isEncrypted(e)):
 		return encrypt.Switch(ctx, manager)
 	case err != nil:
@@ -87,7 +83,6 @@ func isEncrypted(e *shoalapi.SwarmEncryption) bool {
 func (u *upRun) previewEncryption() {
 	isOn := u.newSwarmSpec().Labels[cluster.LabelEncrypt] == "true"
 	switch {
-	case u.swarm == nil && !u.source.supportsLevel4():
 	case u.encrypt != nil && isOn, u.swarm == nil && isOn:
 		fmt.Fprintln(u.cli.Out(), "Traffic between nodes would be encrypted.")
 	case u.swarm == nil && u.encrypt == nil && slices.ContainsFunc(u.machines, (*machine).mayBePublic):

@@ -238,14 +238,11 @@ func (in *installer) awaitOutcome(ctx context.Context, r setup.Request) error {
 // printWarnings prints what the installation has found without being stopped by it.
 func (in *installer) printWarnings(ctx context.Context, w io.Writer) {
 	var problems []doctor.Finding
-	_ = json.Unmarshal(in.readFile(ctx, setup.WarningsFile), &problems) // an older version leaves none
-	printNodeWarnings(w, in.node, problems)
-}
+	_ = json.Unmarshal(in.readFile(ctx, setup.WarningsFile), &problems) // the installation has succeeded in any case
 
-func printNodeWarnings(w io.Writer, n swarm.Node, problems []doctor.Finding) {
 	warnings, _ := splitProblems(problems, true)
 	for _, warning := range warnings {
-		fmt.Fprintf(w, "WARNING for %s:\n    %s\n", nodeName(n), warning)
+		fmt.Fprintf(w, "WARNING for %s:\n    %s\n", nodeName(in.node), warning)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// taskCount is how a service stands at one moment. Its verdict is zero if the manager is too old to have one.
+// taskCount is how a service stands at one moment.
 type taskCount struct {
 	swarm.ServiceStatus
 	verdict shoalapi.Verdict

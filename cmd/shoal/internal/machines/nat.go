@@ -12,7 +12,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/encrypt"
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -71,10 +70,10 @@ func (u *upRun) settleNAT(ctx context.Context) error {
 		}
 
 		e, err := encrypt.Describe(ctx, managerCli{u.cli, u.swarm.api})
-		if err != nil && !daemon.LacksRoute(err) {
+		if err != nil {
 			return err
 		}
-		m.seemsBehindNAT = err == nil && slices.Contains(e.BehindNAT, nodeName(*u.swarm.node(m.facts.NodeID)))
+		m.seemsBehindNAT = slices.Contains(e.BehindNAT, nodeName(*u.swarm.node(m.facts.NodeID)))
 	}
 
 	if len(filterBare(joining)) == len(joining) { // there was no guess

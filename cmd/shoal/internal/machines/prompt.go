@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 const (
@@ -82,6 +82,6 @@ func (p *prompter) readLine(ctx context.Context) (string, error) {
 
 	return prompt.Await(ctx, func() (string, error) {
 		p.lines.Scan()
-		return strings.TrimPrefix(p.lines.Text(), "\ufeff"), p.lines.Err()
+		return string(textfile.ToUTF8(p.lines.Bytes())), p.lines.Err()
 	})
 }

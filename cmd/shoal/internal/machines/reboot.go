@@ -157,10 +157,7 @@ func (r *rebootRun) checkNode(ctx context.Context, n swarm.Node) (bootID string,
 
 	var boot shoalapi.Boot
 	err = r.call(ctx, n, http.MethodGet, shoalapi.PathBoot, &boot)
-	switch {
-	case daemon.LacksRoute(err):
-		return "", errors.New("its version cannot reboot it; first run: shoal upgrade")
-	case boot.Obstacle != "":
+	if boot.Obstacle != "" {
 		return "", errors.New(boot.Obstacle)
 	}
 	return boot.ID, err

@@ -115,15 +115,6 @@ func setUpLocally(ctx context.Context, streams command.Streams, o setupOptions) 
 		}
 	}
 
-	if movesAccepts(facts.Version, src.version) {
-		forecast, err := m.ForecastFirewall(ctx, nil)
-		if err != nil {
-			return err
-		}
-
-		facts.Problems = append(facts.Problems, forecast...)
-	}
-
 	warnings, err := splitProblems(facts.Problems, o.force)
 	for _, text := range warnings {
 		fmt.Fprintln(streams.Err(), "WARNING:", text)

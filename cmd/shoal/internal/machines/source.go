@@ -21,12 +21,8 @@ import (
 	"shoal.dev/shoal/internal/lib/release/publisher"
 )
 
-const (
-	// maxProgramSize limits the client in an archive, in bytes. It takes about 35 MB.
-	maxProgramSize = 256 << 20
-	// firstWithRecipes is the first version that makes its packages from its archive.
-	firstWithRecipes = "0.3.0-dev"
-)
+// maxProgramSize limits the client in an archive, in bytes. It takes about 35 MB.
+const maxProgramSize = 256 << 20
 
 // fileName captures the version in a [release.FileName].
 var fileName = regexp.MustCompile(`^shoal_([^_]+)_\w+\.(tar\.zst|deb|rpm)$`)
@@ -57,6 +53,10 @@ func (m *memo[V]) get(key string, compute func() (V, error)) (V, error) {
 func openSource(from string, notices io.Writer) (*source, error) {
 	s, err := findSource(from)
 	if err != nil {
+		return nil, err
+	}
+
+	if err := checkInstallable(s.version); err != nil {
 		return nil, err
 	}
 
@@ -157,7 +157,7 @@ func (s *source) fileName(arch string, format release.Format) string {
 // The file is read only once, since whoever can write to the directory could replace it between its check and its use.
 func (s *source) read(arch string, format release.Format) ([]byte, error) {
 	name := s.fileName(arch, format)
-	if _, err := os.Stat(filepath.Join(s.dir, name)); err != nil && !isDowngrade(firstWithRecipes, s.version) {
+	if _, err := os.Stat(filepath.Join(s.dir, name)); err != nil {
 		name = s.fileName(arch, release.Archive)
 	}
 

@@ -2,7 +2,6 @@ package machines
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -36,7 +35,7 @@ func (u *upRun) checkTunnels(ctx context.Context) error {
 	}
 
 	tunnels, err := tryTunnels(ctx, managerCli{u.cli, u.swarm.api}, ids)
-	if daemon.LacksRoute(err) || err != nil && u.force && ctx.Err() == nil {
+	if err != nil && u.force && ctx.Err() == nil {
 		warnOfNoTrial(u.cli.Err(), err)
 		return nil
 	}
@@ -110,10 +109,6 @@ func tryTunnels(ctx context.Context, cli command.Cli, nodeIDs []string) (tunnels
 }
 
 func warnOfNoTrial(w io.Writer, err error) {
-	if daemon.LacksRoute(err) {
-		err = errors.New("the manager runs an older version of Shoal")
-	}
-
 	fmt.Fprintln(w, "WARNING: the tunnels were not tested:", printable(err.Error()))
 }
 

@@ -16,15 +16,15 @@ import (
 )
 
 func TestUpgradeFailsOnlyForATunnelThatWorked(t *testing.T) {
-	const older shoalapi.TunnelStatus = "" // the manager lacks the route
+	const unknown shoalapi.TunnelStatus = "" // the manager fails
 	for _, tc := range []struct {
 		before, after shoalapi.TunnelStatus
 		fails         bool
 		want          string
 	}{
-		{older, shoalapi.TunnelOK, false, "pass both ways through 1 tunnel."},
-		{older, older, false, "not tested: the manager runs an older version"},
-		{older, shoalapi.TunnelBroken, false, "WARNING"},
+		{unknown, shoalapi.TunnelOK, false, "pass both ways through 1 tunnel."},
+		{unknown, unknown, false, "not tested: Error response from daemon: no leader"},
+		{unknown, shoalapi.TunnelBroken, false, "WARNING"},
 		{shoalapi.TunnelBroken, shoalapi.TunnelBroken, false, "WARNING"},
 		{shoalapi.TunnelOK, shoalapi.TunnelUntested, false, "WARNING"},
 		{shoalapi.TunnelOK, shoalapi.TunnelBroken, true, "Nothing was rolled back"},
@@ -34,8 +34,8 @@ func TestUpgradeFailsOnlyForATunnelThatWorked(t *testing.T) {
 		statuses <- tc.after
 		manager := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			status := <-statuses
-			if status == older {
-				http.Error(w, `{"message": "page not found"}`, http.StatusNotFound)
+			if status == unknown {
+				http.Error(w, `{"message": "no leader"}`, http.StatusServiceUnavailable)
 				return
 			}
 

@@ -270,6 +270,9 @@ func (u *upRun) plan(ctx context.Context) error {
 
 	managers := 0
 	if u.swarm != nil {
+		if err := checkVersions(u.swarm.managers()); err != nil {
+			return err
+		}
 		managers = len(u.swarm.managers())
 	}
 

@@ -16,12 +16,11 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
-	"golang.org/x/mod/semver"
 
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/upkeep"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
@@ -53,6 +52,9 @@ version given by --to or --from. Shoal upgrades one node at a time, workers
 first and the leader last. Containers keep running. The files are sent through
 the manager, so you do not need SSH access to the nodes.
 
+Every node must run ` + cluster.PreviousRelease + ` or later. Before the first manager, the command
+waits for deploys that are under way.
+
 If the new version fails to start on a node, the node returns to its previous
 version and the upgrade stops. Run the command again to continue.`,
 		RunE:                  func(cmd *cobra.Command, args []string) error { return u.run(cmd.Context(), args) },
@@ -65,7 +67,7 @@ version and the upgrade stops. Run the command again to continue.`,
 	f.StringVar(&u.to, "to", "", `Download this version, or "latest", and check its signature`)
 	f.Var(timespec.NewFlag(&u.timeout, defaultStartTimeout), "timeout",
 		"Maximum time to wait for each node to come back")
-	f.BoolVar(&u.downgrade, "downgrade", false, "Allow a version older than the version that a node runs")
+	f.BoolVar(&u.downgrade, "downgrade", false, "Allow going back to "+cluster.PreviousRelease)
 	f.BoolVar(&u.dryRun, "dry-run", false, "List the nodes in order, without changing them")
 	return cmd
 }
@@ -90,7 +92,6 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 	out := u.cli.Out()
 	if len(nodes) == 0 {
 		fmt.Fprintf(out, "Nothing to upgrade: already at %s.\n", u.source.version)
-		upkeep.PrintUpgradeNotes(ctx, u.cli, u.source.featureLevel())
 		u.download.adviseOnClient(out)
 		return nil
 	}
@@ -101,7 +102,14 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 
 	recheckTunnels := u.watchTunnels(ctx, nodes)
 	p := progress{pending: nodeNames(nodes)}
+	firstManager := slices.IndexFunc(nodes, isManager)
 	for i, n := range nodes {
+		if i == firstManager && !u.dryRun {
+			if err := u.awaitRollouts(ctx); err != nil {
+				return p.explain(ctx, err, runAgain)
+			}
+		}
+
 		fmt.Fprintf(out, "[%d/%d] %s, %s: %s -> %s\n",
 			i+1, len(nodes), nodeName(n), n.Spec.Role, nodeVersion(n), u.source.version)
 		if u.dryRun {
@@ -124,7 +132,6 @@ func (u *upgradeRun) run(ctx context.Context, names []string) error {
 		defer u.download.adviseOnClient(out) // after the line about the tunnels
 	}
 
-	upkeep.PrintUpgradeNotes(ctx, u.cli, u.source.featureLevel())
 	return recheckTunnels()
 }
 
@@ -140,6 +147,9 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 		return nil, fmt.Errorf("there is no node %s; for that release, write: --to %[1]s", names[i])
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := checkVersions(u.swarm.nodes); err != nil {
 		return nil, err
 	}
 	if u.to == latest {
@@ -165,11 +175,7 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 		}
 	}
 
-	if err := u.prepareSwarm(ctx); err != nil {
-		return nil, err
-	}
-
-	return nodes, u.announceClosedPorts(ctx, nodes)
+	return nodes, u.prepareSwarm(ctx)
 }
 
 // chooseRelease sets the source, by --to or --from.
@@ -223,8 +229,6 @@ func upgradeOrder(nodes []swarm.Node, version string) []swarm.Node {
 	return slices.DeleteFunc(restartOrder(nodes, ""), func(n swarm.Node) bool { return nodeVersion(n) == version })
 }
 
-func isVersion(s string) bool { return s == latest || semver.IsValid("v"+strings.TrimPrefix(s, "v")) }
-
 func (u *upgradeRun) checkNode(n swarm.Node) error {
 	if isDowngrade(nodeVersion(n), u.source.version) && !u.downgrade {
 		return downgradeError(nodeName(n), nodeVersion(n), u.source.version)
@@ -235,12 +239,6 @@ func (u *upgradeRun) checkNode(n swarm.Node) error {
 	}
 
 	return nil
-}
-
-func isDowngrade(from, to string) bool { return semver.Compare("v"+to, "v"+from) < 0 }
-
-func downgradeError(name, from, to string) error {
-	return fmt.Errorf("%s runs %s, which is newer than %s\nUse a newer client, or --downgrade", name, from, to)
 }
 
 func (u *upgradeRun) checkHealth(ctx context.Context) error { return checkHealth(ctx, u.cli) }

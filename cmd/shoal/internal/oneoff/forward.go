@@ -216,12 +216,12 @@ func (f *forwarder) openRoute(ctx context.Context) (*route, error) {
 		conn, upgradeErr := calls.Upgrade(callCtx, t.nodeID, path)
 		cancel()
 
-		node := findNodeName(ctx, f.cli.Client(), t.nodeID)
 		if upgradeErr != nil {
-			err = explainOlder(upgradeErr, "port-forward needs a newer version of Shoal on "+node)
+			err = upgradeErr
 			continue
 		}
 
+		node := findNodeName(ctx, f.cli.Client(), t.nodeID)
 		r := &route{Client: tunnel.NewClient(conn), task: t.name, users: 1}
 		context.AfterFunc(ctx, func() { r.Close() })
 		fmt.Fprintf(f.cli.Out(), "Forwarding %s to port %d of %s on %s\n", f.listener.Addr(), f.port, t.name, node)

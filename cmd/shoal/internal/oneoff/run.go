@@ -156,38 +156,13 @@ func runCommand(ctx context.Context, dockerCLI command.Cli, service string, c sh
 		return err
 	}
 
-	if err := checkImage(ctx, dockerCLI.Client(), task, c.Image); err != nil {
-		return err
-	}
 	return s.run(container)
-}
-
-// checkImage returns an error if an older manager has ignored the command's image. The command has not started yet.
-func checkImage(ctx context.Context, api client.APIClient, task, image string) error {
-	if image == "" {
-		return nil
-	}
-
-	t, err := inspectTask(ctx, api, task)
-	if err == nil && t.Spec.ContainerSpec.Image != image {
-		return errors.New("a manager before version 0.5 runs commands only in the deployed image:\n" +
-			"deploy the new image first, or run 'shoal upgrade'")
-	}
-	return err
 }
 
 func startCommand(ctx context.Context, dockerCLI command.Cli, service string, c shoalapi.Command) (string, error) {
 	var started shoalapi.CommandStarted
 	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathServiceCommands.For(service), c, &started)
-	return started.Task, explainOlder(err, "a one-off command needs a newer version of Shoal on every manager")
-}
-
-// explainOlder returns text in place of the error of a daemon that lacks a route.
-func explainOlder(err error, text string) error {
-	if daemon.LacksRoute(err) {
-		return errdefs.ErrNotImplemented.WithMessage(text)
-	}
-	return err
+	return started.Task, err
 }
 
 // stopCommand ends the task sooner than its node would, and also one that has no node.

@@ -19,10 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-const (
-	feature      = "a policy"
-	maxListBytes = 64 << 20
-)
+const maxListBytes = 64 << 20
 
 // AddCommands adds `policy` to root.
 func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
@@ -33,7 +30,7 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 
 func fetchAll(ctx context.Context, dockerCLI command.Cli) (all []shoalapi.Policy, err error) {
 	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPolicies, maxListBytes, &all)
-	return all, daemon.ExplainOldManager(err, feature)
+	return all, err
 }
 
 // fetchCovering returns the policy of a stack or a pattern.
@@ -96,5 +93,5 @@ func runRemove(ctx context.Context, dockerCLI command.Cli, stacks string) error 
 func removePolicy(ctx context.Context, dockerCLI command.Cli, stacks string) error {
 	path := shoalapi.PathPolicies + "?stacks=" + url.QueryEscape(stacks)
 	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodDelete, path, maxListBytes, &struct{}{})
-	return daemon.ExplainOldManager(err, feature)
+	return err
 }

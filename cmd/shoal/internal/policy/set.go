@@ -181,13 +181,8 @@ func runSet(ctx context.Context, dockerCLI command.Cli, stacks string, edit func
 		return err
 	}
 
-	if len(cluster.ParseHostPaths(req.HostPaths)) > 0 { // an older manager would store the policy without them
-		if _, err := daemon.CheckFeature(ctx, dockerCLI, cluster.HostPathFeature); err != nil {
-			return err
-		}
-	}
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathPolicies, req, nil); err != nil {
-		return daemon.ExplainOldManager(err, feature)
+		return err
 	}
 
 	fmt.Fprintln(dockerCLI.Out(), stacks)

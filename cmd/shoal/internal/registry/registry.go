@@ -24,11 +24,10 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 const (
-	feature = "a registry login of the swarm"
-
 	maxListBytes = 16 << 20
 	// maxPasswordBytes is more than the daemon takes, so that a longer password is refused and not cut.
 	maxPasswordBytes = 64 << 10
@@ -83,7 +82,7 @@ func runLogin(ctx context.Context, dockerCLI command.Cli, spec cluster.RegistryL
 
 	req := shoalapi.RegistryLoginRequest{RegistryLoginSpec: spec, Password: password}
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathRegistryLogins, req, nil); err != nil {
-		return daemon.ExplainOldManager(err, feature)
+		return err
 	}
 
 	fmt.Fprintln(dockerCLI.Out(), spec.Key())
@@ -95,7 +94,7 @@ func readPassword(ctx context.Context, dockerCLI command.Cli, fromStdin bool) (s
 	if fromStdin {
 		return prompt.Await(ctx, func() (string, error) {
 			data, err := io.ReadAll(io.LimitReader(dockerCLI.In(), maxPasswordBytes))
-			return strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n"), err
+			return strings.TrimRight(string(textfile.ToUTF8(data)), "\r\n"), err
 		})
 	}
 
@@ -120,7 +119,7 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 			path := shoalapi.PathRegistryLogins
 			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxListBytes, &all)
 			if err != nil {
-				return daemon.ExplainOldManager(err, feature)
+				return err
 			}
 
 			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printLogins(w, all) }, all...)
@@ -165,7 +164,7 @@ func runLogout(ctx context.Context, dockerCLI command.Cli, spec cluster.Registry
 	var removed shoalapi.RegistryLogin
 	path := shoalapi.PathRegistryLogins + "?" + url.Values{"prefix": {spec.Prefix}, "stack": {spec.Stack}}.Encode()
 	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodDelete, path, maxListBytes, &removed); err != nil {
-		return daemon.ExplainOldManager(err, feature)
+		return err
 	}
 
 	fmt.Fprintln(dockerCLI.Out(), spec.Key())

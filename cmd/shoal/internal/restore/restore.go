@@ -108,9 +108,6 @@ func FetchStatus(ctx context.Context, cli command.Cli) (s shoalapi.RestoreStatus
 	defer cancel()
 
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathRestoreStatus, daemon.MaxLongResponse, &s)
-	if daemon.LacksRoute(err) {
-		return s, errors.New("its version of Shoal cannot restore from a backup repository: upgrade it")
-	}
 	return s, err
 }
 

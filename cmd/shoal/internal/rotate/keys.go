@@ -80,7 +80,7 @@ func addPairTo(pairs map[string]string) func(string) error {
 
 func runKeys(ctx context.Context, dockerCLI command.Cli, o keysOptions) error {
 	post := func(path string, body any) error {
-		return daemon.ExplainOldManager(daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, body, nil), keysCommand)
+		return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, body, nil)
 	}
 	if dryrun.IsActive(dockerCLI) {
 		return post(shoalapi.PathKeyRotation, o.request)
@@ -117,7 +117,7 @@ func runKeys(ctx context.Context, dockerCLI command.Cli, o keysOptions) error {
 
 func fetchRotation(ctx context.Context, dockerCLI command.Cli) (s shoalapi.KeyRotationStatus, err error) {
 	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathKeyRotation, maxResponseSize, &s)
-	return s, daemon.ExplainOldManager(err, keysCommand)
+	return s, err
 }
 
 func confirmRotation(ctx context.Context, dockerCLI command.Cli, yes bool) error {

@@ -44,7 +44,7 @@ func runPromote(ctx context.Context, dockerCLI command.Cli, names []string, deta
 	for _, name := range names {
 		resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, shoalapi.PathServicePromote.For(name), "", nil)
 		if err != nil {
-			errs = append(errs, daemon.ExplainOldManager(err, "service promote"))
+			errs = append(errs, err)
 			continue
 		}
 

@@ -33,7 +33,7 @@ func showCommitLog(ctx context.Context, dockerCLI command.Cli, stack, commit str
 
 	f, err := fetchFollowing(ctx, dockerCLI, stack)
 	if err != nil {
-		return daemon.ExplainOldManager(err, followFeature)
+		return err
 	}
 
 	attempts, err := selectAttempts(f, commit)

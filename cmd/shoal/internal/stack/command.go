@@ -86,9 +86,9 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	addWaitFlags(cmd, defaults.ShowsProgress, "Wait for the stack to converge, and explain why if it does not")
 	flags.Lookup("timeout").Usage = "Maximum time to wait; if not given, " + cluster.LabelReadyTimeout + " is added"
 	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
-	flags.String("accept-corrections", "", "Give an older stack the behavior changes of a `version`: ="+
-		cluster.Corrections+" or ="+cluster.BehaviorVersion+". Without a value, fix values that an older client misread")
-	flags.Lookup("accept-corrections").NoOptDefVal = "true"
+	flags.Bool("accept-corrections", false, "Correct the deployed values that another client has misread")
+	corrections := flags.Lookup("accept-corrections")
+	corrections.Value = correctionsValue{corrections.Value}
 	flags.Bool("build", defaults.Compose.Build, "Also build the services that name an image")
 	flags.Bool("no-cache", false, "Build without using the cache")
 	flags.Bool("pull", false, "Pull newer images, including the base images of builds")
@@ -131,10 +131,24 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	}
 }
 
+// correctionsValue refuses a version in --accept-corrections. A script that gives one does not mean to change a
+// password, so it must not count as true.
+type correctionsValue struct{ pflag.Value }
+
+func (v correctionsValue) Set(value string) error {
+	if v.Value.Set(value) != nil {
+		return errors.New("the mode compose includes all behavior changes, so leave this flag out")
+	}
+	return nil
+}
+
 // runDeploy deploys, and waits as the flags ask. It fills in report unless that is nil.
 func runDeploy(
 	ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options, report *deploy.Report,
 ) error {
+	if err := checkUpgrade(ctx, dockerCLI); err != nil {
+		return err
+	}
 	if isSet(flags, "rehearse") {
 		return deploy.Rehearse(ctx, dockerCLI, opts)
 	}
@@ -171,7 +185,7 @@ func runDeploy(
 
 // waitAsDocker shows Docker's progress for each service, unless they change in stages. The verdict is the swarm's.
 func waitAsDocker(ctx context.Context, dockerCLI command.Cli, d *deploy.Deployment, quiet bool) error {
-	if d.Stack().Behavior().DeploysInStages {
+	if d.Stack().IsComposeMode() {
 		return d.Wait(ctx)
 	}
 
@@ -239,18 +253,7 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 	o.IsQuiet, o.Confirms = isSet(flags, "quiet"), isSet(flags, "plan")
 	o.Timeout, o.Finish = cmp.Or(timeoutOf(flags), o.Timeout), daemon.Finish
 	o.IsTimeoutGiven = flags.Changed("timeout")
-
-	accepted, _ := flags.GetString("accept-corrections")
-	version := strings.TrimSuffix(accepted, ".0")
-	o.AcceptsBehavior = version == cluster.BehaviorVersion
-	o.AcceptsReading = version == cluster.Corrections || o.AcceptsBehavior
-	if accepted != "" && !o.AcceptsReading {
-		o.AcceptsCorrections, err = strconv.ParseBool(accepted)
-		if err != nil {
-			return o, fmt.Errorf("invalid --accept-corrections=%s: give it %s, %s, or no value",
-				accepted, cluster.Corrections, cluster.BehaviorVersion)
-		}
-	}
+	o.AcceptsCorrections = isSet(flags, "accept-corrections")
 
 	if flags.Changed("resolve-image") {
 		o.Resolve, _ = flags.GetString("resolve-image")
@@ -285,7 +288,7 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 		return o, err
 	}
 
-	o.Reading, err = askedReading(flags, "")
+	o.Mode, err = readModeFlag(flags)
 	return o, err
 }
 
@@ -308,8 +311,14 @@ func readScaleFlag(flags *pflag.FlagSet) (map[string]uint64, error) {
 func addFileFlags(cmd *cobra.Command) {
 	cmd.Flags().StringArray("profile", nil, `Also include the services of this profile ("*" for all)`)
 	cmd.Flags().StringArray("env-file", nil, "Read variables from this file instead of .env")
-	cmd.Flags().String("reading", "",
-		"Compatibility mode: \"compose\" or \"swarm\" (default: the stack's current mode)")
+	addModeFlag(cmd.Flags(), `Compatibility mode: "compose" or "swarm" (default: the stack's current mode)`)
+}
+
+// addModeFlag adds --mode, and its other name --reading.
+func addModeFlag(flags *pflag.FlagSet, usage string) {
+	flags.String("mode", "", usage)
+	flags.Var(flags.Lookup("mode").Value, "reading", usage)
+	flags.Lookup("reading").Hidden = true
 }
 
 // filesOf returns the Compose files that the flags name.
@@ -322,7 +331,7 @@ func filesOf(flags *pflag.FlagSet) []string {
 	return files
 }
 
-// fileOptions returns the options that the flags select, but for the reading.
+// fileOptions returns the options that the flags select, but for the compatibility mode.
 func fileOptions(flags *pflag.FlagSet, dockerCLI command.Cli) compose.Options {
 	opts := compose.Options{
 		Files:             filesOf(flags),
@@ -349,23 +358,23 @@ func isSet(flags *pflag.FlagSet, name string) bool {
 func replaceConfig(sub *cobra.Command, dockerCLI command.Cli) {
 	addFileFlags(sub)
 	sub.RunE = func(cmd *cobra.Command, _ []string) error {
-		mode, err := askedReading(cmd.Flags(), compose.ReadingSwarm)
+		mode, err := readModeFlag(cmd.Flags())
 		if err != nil {
 			return err
 		}
 
 		opts := fileOptions(cmd.Flags(), dockerCLI)
-		opts.Behavior = mode.Behavior()
+		opts.IsComposeMode = mode == compose.ModeCompose
 		return compose.PrintConfig(opts, dockerCLI.Out(), dockerCLI.Err())
 	}
 }
 
-// askedReading returns the value of --reading, or else fallback.
-func askedReading(flags *pflag.FlagSet, fallback compose.Reading) (compose.Reading, error) {
-	if name, _ := flags.GetString("reading"); name != "" {
-		return compose.ParseReading(name)
+// readModeFlag returns the value of --mode, or "".
+func readModeFlag(flags *pflag.FlagSet) (compose.Mode, error) {
+	if name, _ := flags.GetString("mode"); name != "" {
+		return compose.ParseMode(name)
 	}
-	return fallback, nil
+	return "", nil
 }
 
 var errNoTimeout = errors.New("--timeout must be more than 0")

@@ -242,9 +242,8 @@ func (p *project) printConfig(files compose.Options) error {
 // checkExport keeps an operator's variable from reaching an admin-only service through a pipe, as in `compose config |
 // docker stack deploy`. The swarm cannot tell who has chosen a value in the printed file.
 func (p *project) checkExport(files compose.Options) error {
-	isNew := func(v cluster.UnacceptedVariable) bool { return !v.WasLive }
 	isAdmin := files.Stored.Acceptance != ""
-	if !isAdmin || !slices.ContainsFunc(files.Stored.Unaccepted, isNew) || files.SkipInterpolation {
+	if !isAdmin || len(files.Stored.Unaccepted) == 0 || files.SkipInterpolation {
 		return nil
 	}
 

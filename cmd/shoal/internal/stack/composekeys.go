@@ -87,7 +87,7 @@ func askAboutLastCopies(ctx context.Context, cli *dryrun.Cli, stack string) (las
 
 	// With Swarm's meaning, secrets end with their stack. Only a file that is plainly missing is a reason to differ.
 	last, err := p.findLastCopies(ctx, func(spec swarm.ServiceSpec) bool {
-		return keepsData(spec) && (p.hasFolder() || cluster.BehaviorOf(spec.Labels).IsComposeMode)
+		return keepsData(spec) && (p.hasFolder() || cluster.IsComposeMode(spec.Labels))
 	})
 	if err != nil || len(last.variables) == 0 {
 		return last, err
@@ -187,12 +187,12 @@ func (p *project) listRotatedSecrets(ctx context.Context) (rotated, replaced []s
 		return nil, nil, err
 	}
 
-	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
+	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // none after an error
 	for _, s := range secrets.Items {
 		var versions []shoalapi.FileVersion
 		path := shoalapi.PathSecretVersions.For(s.ID)
 		_, err := daemon.DoJSON(ctx, p.cli, http.MethodGet, path, maxVersionsSize, &versions)
-		if err != nil && !errdefs.IsNotFound(err) && !errdefs.IsNotImplemented(err) { // Docker has no versions
+		if err != nil && !errdefs.IsNotFound(err) {
 			return nil, nil, fmt.Errorf("secret %s: %w", s.Spec.Name, err)
 		}
 
@@ -252,7 +252,7 @@ func (p *project) findValuesWithoutFile(
 		return last, nil
 	}
 
-	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
+	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // none after an error
 	if latest.Variables != nil {
 		state, err := deploy.Inspect(ctx, p.cli, p.name)
 		if err != nil {
@@ -273,7 +273,7 @@ func (p *project) findKeptWithoutFile(ctx context.Context) (last lastCopies, _ e
 		return last, err
 	}
 
-	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // an older swarm stores none
+	stored, _ := deploy.VariableStore{Cli: p.cli, Stack: p.name}.Fetch(ctx, false) // none after an error
 	if p.hasFolder() {
 		secrets, err := p.listSecretsWithoutFile(ctx, stored)
 		return lastCopies{secrets: secrets}, err

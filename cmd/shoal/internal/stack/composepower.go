@@ -16,7 +16,6 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
-	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -161,9 +160,7 @@ func (p *project) start(ctx context.Context, services []swarm.Service) error {
 			pauses = append(pauses, errors.New(f.String()))
 		}
 
-		// A manager before 0.5 would run the service's hooks again.
-		isDown := survey.HasExited(s.Spec.Name) || survey.HasFailedStart(s.Spec.Name)
-		if !survey.SupportsSafeDeploys || !isDown {
+		if !survey.HasExited(s.Spec.Name) && !survey.HasFailedStart(s.Spec.Name) {
 			return nil
 		}
 		return p.edit(ctx, s, "Starting", requestRestart)
@@ -258,21 +255,7 @@ func isStopped(spec swarm.ServiceSpec) bool { return replicasOf(spec) == 0 }
 
 // restart replaces the tasks of each service by its update policy.
 func (p *project) restart(ctx context.Context, services []swarm.Service) error {
-	stack, err := deploy.Inspect(ctx, p.cli, p.name)
-	if err != nil {
-		return err
-	}
-
 	return p.bringUp(ctx, services, func(s swarm.Service) error {
-		// A manager before 0.5 takes a restart for an update.
-		wouldRunHooks := !stack.SupportsSafeDeploys && len(cluster.HooksOf(&s.Spec.TaskTemplate, cluster.LabelPreStart)) > 0
-		if wouldRunHooks && s.Spec.Mode.Replicated != nil {
-			return p.stopAndStart(ctx, s)
-		}
-		if wouldRunHooks {
-			fmt.Fprintf(p.cli.Err(), "WARNING: %s is global, so its pre_start hooks run again\n", p.shorten(s.Spec.Name))
-		}
-
 		p.warnOfFreshFiles(&s.Spec)
 		return p.edit(ctx, s, "Restarting", requestRestart)
 	})
@@ -290,17 +273,6 @@ func (p *project) warnOfFreshFiles(spec *swarm.ServiceSpec) {
 }
 
 func requestRestart(spec *swarm.ServiceSpec) { cluster.RequestRestart(&spec.TaskTemplate) }
-
-// stopAndStart gives the service its replicas back even after an interrupt.
-func (p *project) stopAndStart(ctx context.Context, s swarm.Service) error {
-	dryrun.Note(p.cli, "> service "+s.Spec.Name+": stop all tasks, and start new ones")
-	err := p.stop(ctx, []swarm.Service{s})
-
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
-	defer cancel()
-
-	return errors.Join(err, p.scale(ctx, s, "Starting", replicasOf(s.Spec)))
-}
 
 func (p *project) scale(ctx context.Context, s swarm.Service, verb string, replicas uint64) error {
 	return p.edit(ctx, s, verb, func(spec *swarm.ServiceSpec) {

@@ -213,7 +213,7 @@ func (p *project) readDeployedOutline(ctx context.Context) (compose.Outline, err
 	// A damaged revision must not prevent the stack's removal.
 	latest, _ := cluster.ParseRevision(&all[len(all)-1].Spec)
 	files := (&compose.Bundle{Files: latest.Files, Attachments: latest.Attachments}).Options()
-	files.Behavior = compose.ReadingCompose.Behavior()
+	files.IsComposeMode = true
 	files.SetProjectName(p.name)
 	outline, _ := compose.ReadOutline(files)
 	return outline, nil

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// pastRevision is a revision with what has become of it. An older manager knows no outcome.
+// pastRevision is a revision with what has become of it.
 type pastRevision struct {
 	cluster.Outcome
 	specs map[string]swarm.ServiceSpec

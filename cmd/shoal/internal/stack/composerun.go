@@ -127,6 +127,10 @@ func (p *project) isOnlyForCommands(ctx context.Context, s swarm.Service) (bool,
 // deployForRun deploys a service without replicas, and its missing dependencies. It changes no other service, because
 // the folder may be out of date.
 func (p *project) deployForRun(ctx context.Context, opts deploy.Options, isStackDeployed bool) error {
+	if err := checkUpgrade(ctx, p.cli); err != nil {
+		return err
+	}
+
 	name := opts.Services[0]
 	opts.Replicas, opts.KeepsDependencies, opts.IsForCommand = map[string]uint64{name: 0}, true, true
 

@@ -233,6 +233,11 @@ func (e *envCommand) runRemove(ctx context.Context, names []string) error {
 func (e *envCommand) edit(ctx context.Context, edit shoalapi.VariableEdit) (err error) {
 	flags := e.cmd.Flags()
 	edit.OnlyStores, edit.ForPreviews = edit.OnlyStores || isSet(flags, "no-deploy"), e.store.ForPreviews
+	if !edit.OnlyStores && !edit.ForPreviews {
+		if err := checkUpgrade(ctx, e.cli); err != nil {
+			return err
+		}
+	}
 
 	opts := deploy.Defaults(deploy.FromFolder)
 	opts.Stack, opts.Finish, opts.Ask = e.store.Stack, daemon.Finish, askAboutLosses(e.cli)
@@ -334,7 +339,7 @@ func noteKeptVariables(rm *cobra.Command, dockerCLI *dryrun.Cli) {
 
 		for _, stack := range args {
 			store := deploy.VariableStore{Cli: dockerCLI, Stack: stack}
-			stored, _ := store.Fetch(cmd.Context(), false) // an older swarm stores none
+			stored, _ := store.Fetch(cmd.Context(), false) // an error only costs the note
 			if len(stored.Variables)+len(stored.GeneratedSecrets) > 0 {
 				fmt.Fprintf(dockerCLI.Out(),
 					"Keeping the values of %s's variables and generated secrets for a later deploy.\n"+

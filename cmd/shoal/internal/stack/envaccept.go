@@ -45,9 +45,6 @@ func (e *envCommand) runAccept(ctx context.Context, _ []string) error {
 	case len(stored.Unaccepted) == 0:
 		fmt.Fprintln(e.cli.Out(), "No variable awaits acceptance.")
 		return nil
-	case stored.Acceptance == "":
-		return errors.New("the managers are too old for this: store each value with 'shoal env set',\n" +
-			"or run 'shoal upgrade'")
 	}
 
 	for _, v := range stored.Unaccepted {

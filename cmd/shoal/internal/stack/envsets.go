@@ -35,7 +35,7 @@ func listVariableSets(cmd *cobra.Command, dockerCLI *dryrun.Cli) error {
 	path := string(shoalapi.PathVariableSets)
 	body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, &sets)
 	if err != nil {
-		return daemon.WithoutPreamble(daemon.ExplainOldManager(err, "--all-stacks"))
+		return daemon.WithoutPreamble(err)
 	}
 
 	format, _ := cmd.Flags().GetString("format")

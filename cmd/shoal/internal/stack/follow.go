@@ -26,9 +26,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// followFeature names the commands in the error of a manager that lacks them.
-const followFeature = "following Git"
-
 // followPollInterval is how often `stack follow` and `stack sync` ask for the leader's progress.
 const followPollInterval = 250 * time.Millisecond
 
@@ -56,9 +53,6 @@ option, repeat the command with all its options.`,
 
 			var err error
 			spec.Allow, err = readAllowFlag(cmd.Flags(), shoalapi.GitGuards...)
-			if err == nil && spec.Feature().Level > cluster.Level4 { // an older manager would ignore it
-				_, err = daemon.CheckFeature(cmd.Context(), dockerCLI, spec.Feature())
-			}
 			if err != nil {
 				return err
 			}
@@ -73,7 +67,7 @@ option, repeat the command with all its options.`,
 			path := shoalapi.PathFollow.For(args[0])
 			err = daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, spec, nil)
 			if err != nil || dockerCLI.InDryRun() {
-				return daemon.ExplainOldManager(err, followFeature)
+				return err
 			}
 
 			fmt.Fprintln(dockerCLI.Out(), "Stack", args[0], "follows", spec.Source())
@@ -134,10 +128,6 @@ If a safety check has refused the commit, --allow lets this one commit pass.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			allow, err := readAllowFlag(cmd.Flags())
-			if err == nil && len(allow) > 0 { // an older manager would ignore it
-				feature := cluster.Feature{Name: "stack sync --allow", Level: cluster.Level6}
-				_, err = daemon.CheckFeature(cmd.Context(), dockerCLI, feature)
-			}
 			if err != nil {
 				return err
 			}
@@ -145,7 +135,7 @@ If a safety check has refused the commit, --allow lets this one commit pass.`,
 			path := shoalapi.PathFollowSync.For(args[0])
 			err = daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, shoalapi.FollowSync{Allow: allow}, nil)
 			if err != nil || dockerCLI.InDryRun() {
-				return daemon.ExplainOldManager(err, followFeature)
+				return err
 			}
 			return awaitFollow(cmd, dockerCLI, args[0], false)
 		},
@@ -162,7 +152,7 @@ func newUnfollowCommand(dockerCLI command.Cli) *cobra.Command {
 		Args:  cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := unfollow(cmd.Context(), dockerCLI, args[0]); err != nil {
-				return daemon.ExplainOldManager(err, followFeature)
+				return err
 			}
 
 			fmt.Fprintln(dockerCLI.Out(), args[0])
@@ -182,7 +172,7 @@ func unfollow(ctx context.Context, dockerCLI command.Cli, stack string) error {
 // unfollowAll ends the following of those stacks that do, and returns the ones of which more is left to remove.
 func unfollowAll(ctx context.Context, dockerCLI command.Cli, stacks []string) (left []string, err error) {
 	var all []shoalapi.Following
-	// The removal reports a daemon that does not answer, and an older one follows nothing.
+	// The removal reports a daemon that does not answer.
 	_, _ = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathFollows, daemon.MaxLongResponse, &all)
 
 	for _, stack := range stacks {

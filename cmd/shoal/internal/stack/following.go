@@ -30,8 +30,7 @@ func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
 		Args:  cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			fetch := func(path string, out any) ([]byte, error) {
-				body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, out)
-				return body, daemon.ExplainOldManager(err, followFeature)
+				return daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, out)
 			}
 
 			if len(args) == 1 {
@@ -154,7 +153,7 @@ func noteUnlistedStacks(ls *cobra.Command, dockerCLI command.Cli) {
 			return err
 		}
 
-		var all []shoalapi.Following // an older daemon follows nothing
+		var all []shoalapi.Following // after an error, the list just lacks the note
 		_, _ = daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, shoalapi.PathFollows, daemon.MaxLongResponse, &all)
 
 		var unlisted []string

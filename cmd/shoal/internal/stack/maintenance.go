@@ -46,7 +46,7 @@ empties --page and --allow.`,
 			var state shoalapi.StackMaintenance
 			path := shoalapi.PathStackMaintenance.For(args[0])
 			if err := daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, request, &state); err != nil {
-				return daemon.WithoutPreamble(daemon.ExplainOldManager(err, "maintenance"))
+				return daemon.WithoutPreamble(err)
 			}
 
 			for _, warning := range state.Warnings {

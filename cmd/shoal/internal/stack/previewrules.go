@@ -52,13 +52,6 @@ func setPreviewRules(ctx context.Context, dockerCLI command.Cli, flags *pflag.Fl
 		}
 	}
 
-	// An older manager would drop the setting, and with the logins gone, open the previews to everybody.
-	if spec.RequiresSignIn() {
-		feature := cluster.Feature{Name: "--sign-in", Level: cluster.Level7}
-		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
-			return err
-		}
-	}
 	return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathPreviewRules.For(parent), spec, nil)
 }
 

@@ -55,7 +55,7 @@ options keep their values, and the value "none" empties a list. --scrub,
 			if err == nil {
 				err = showPreviews(ctx, dockerCLI, args[0], format)
 			}
-			return daemon.ExplainOldManager(err, deploy.PreviewFeature)
+			return err
 		},
 	})
 
@@ -190,7 +190,7 @@ func addPreviewsToList(ls *cobra.Command, dockerCLI command.Cli) {
 			return err
 		}
 
-		all, _ := listPreviews(cmd.Context(), dockerCLI, "") // an older daemon has none
+		all, _ := listPreviews(cmd.Context(), dockerCLI, "") // the list is useful without them
 		printPreviews(dockerCLI.Err(), all)
 		return nil
 	}
@@ -203,7 +203,7 @@ func mayBePreview(ctx context.Context, dockerCLI command.Cli, stack string) bool
 	}
 
 	_, err := deploy.FetchPreview(ctx, dockerCLI, stack)
-	return !errdefs.IsNotFound(err) && !errdefs.IsNotImplemented(err)
+	return !errdefs.IsNotFound(err)
 }
 
 // removePreviewsFirst makes `stack rm` leave previews to the swarm, which also deletes their volumes.

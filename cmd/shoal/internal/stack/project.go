@@ -108,14 +108,14 @@ func (p *project) find() (err error) {
 }
 
 // findFileOptions returns the options with which `compose up` would read the files. mode may be empty.
-func (p *project) findFileOptions(ctx context.Context, mode compose.Reading) (compose.Options, error) {
+func (p *project) findFileOptions(ctx context.Context, mode compose.Mode) (compose.Options, error) {
 	if err := p.find(); err != nil || len(p.files.Files) == 0 {
 		return p.files, cmp.Or(err, compose.ErrNoProject)
 	}
 
 	opts := deploy.Defaults(deploy.FromFolder)
 	files := p.files
-	files.Build, opts.Reading = opts.Compose.Build, mode
+	files.Build, opts.Mode = opts.Compose.Build, mode
 	opts.Stack, opts.Compose, opts.IsQuiet = p.name, files, true
 
 	return deploy.New(p.cli, opts).FileOptions(ctx)
@@ -130,7 +130,6 @@ func (p *project) load(ctx context.Context) (*compose.Stack, error) {
 
 	// What only a build or a new stack requires must not prevent a removal.
 	files.Build, files.AllowsIdleRestrictions = false, true
-	files.Behavior.RefusesUnknownKeys, files.Behavior.KeepsExternalNames = false, false
 	files.MeansProjectPath = nil
 
 	// Neither must the errors of services that are not deployed.

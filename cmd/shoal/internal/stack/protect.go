@@ -47,7 +47,7 @@ func newUnprotectCommand(dockerCLI command.Cli) *cobra.Command {
 func setProtection(ctx context.Context, dockerCLI command.Cli, stack string, p shoalapi.Protection) error {
 	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathStackProtection.For(stack), p, nil)
 	if err != nil {
-		return daemon.WithoutPreamble(daemon.ExplainOldManager(err, "protecting a stack"))
+		return daemon.WithoutPreamble(err)
 	}
 
 	state := "protected"

@@ -28,7 +28,7 @@ func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, surve
 		fmt.Fprintf(out, "\nStack %s is protected.\n", stack)
 	}
 
-	// Only admins get reminders, and a daemon before 0.5 has none.
+	// Only admins get reminders.
 	var all []cluster.Reminder
 	_, _ = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathReminders, maxRemindersSize, &all)
 
@@ -38,7 +38,6 @@ func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, surve
 
 	var topics []string
 	for _, advice := range []struct{ topic, text string }{
-		{"defaults", survey.OfferSafeDeploys()},
 		{"protection", survey.OfferProtection()},
 		{"alerts", describeReminders("Alerts", setup)},
 		{"backups", volume.PointToBackups(ctx, dockerCLI)},

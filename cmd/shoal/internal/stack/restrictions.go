@@ -19,8 +19,6 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const keptRestrictionsFeature = "listing or ending restrictions"
-
 func newRestrictionsCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "restrictions [OPTIONS] [STACK]",
@@ -48,7 +46,7 @@ stack, list those of all stacks, also of removed stacks.
 
 		all, err := fetchRestrictions(cmd.Context(), dockerCLI, stack)
 		if err != nil {
-			return daemon.WithoutPreamble(daemon.ExplainOldManager(err, keptRestrictionsFeature))
+			return daemon.WithoutPreamble(err)
 		}
 
 		printRestrictions(dockerCLI.Out(), all)
@@ -88,7 +86,7 @@ func endRestriction(ctx context.Context, dockerCLI command.Cli, stack, name stri
 
 	path := shoalapi.PathStackRestrictions.For(stack) + "?" + url.Values{"name": {name}}.Encode()
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodDelete, path, nil, nil); err != nil {
-		return daemon.WithoutPreamble(daemon.ExplainOldManager(err, keptRestrictionsFeature))
+		return daemon.WithoutPreamble(err)
 	}
 
 	fmt.Fprintf(dockerCLI.Out(), "Restriction %s has ended. The next deploy of %s follows its files.\n", name, stack)
@@ -111,7 +109,7 @@ func noteKeptRestrictions(rm *cobra.Command, dockerCLI command.Cli) {
 }
 
 func printKeptRestrictions(ctx context.Context, dockerCLI command.Cli, stack string) {
-	all, _ := fetchRestrictions(ctx, dockerCLI, stack) // an older swarm keeps none
+	all, _ := fetchRestrictions(ctx, dockerCLI, stack) // an error only costs the note
 	if len(all) == 0 {
 		return
 	}

@@ -35,7 +35,7 @@ seconds. It does not wait for a program's own work, such as a worker's job.`,
 func putToSleep(ctx context.Context, dockerCLI command.Cli, stack string) error {
 	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathStackSleep.For(stack), struct{}{}, nil)
 	if err != nil || dryrun.IsActive(dockerCLI) {
-		return daemon.WithoutPreamble(daemon.ExplainOldManager(err, "putting a stack to sleep"))
+		return daemon.WithoutPreamble(err)
 	}
 
 	fmt.Fprintf(dockerCLI.Err(), "Stopping the tasks of stack %s\n", stack)

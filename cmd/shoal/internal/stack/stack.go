@@ -58,6 +58,9 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 		c.AddCommand(newSleepCommand(cli), newWakeCommand(cli), newRestrictionsCommand(cli))
 
 		for _, sub := range c.Commands() {
+			if slices.Contains(revisionCommands, sub.Name()) {
+				checkUpgradeFirst(sub, cli)
+			}
 			if role, ok := neededRoles[sub.Name()]; ok {
 				checkRoleFirst(sub, cli, role)
 			}

@@ -108,7 +108,7 @@ func reportStatus(
 func printStatus(
 	ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *deploy.Survey, showsAdvice bool,
 ) error {
-	previews, _ := listPreviews(ctx, dockerCLI, stack) // an older daemon has none
+	previews, _ := listPreviews(ctx, dockerCLI, stack) // the status is useful without them
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
 		printPreviews(dockerCLI.Out(), previews)
 		return errNotDeployed(stack)

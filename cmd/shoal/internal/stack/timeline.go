@@ -21,7 +21,7 @@ import (
 func printTimeline(out io.Writer, stack shoalapi.Stack, now time.Time) error {
 	header, rows := formatRevisions(stack.Revisions, now)
 	lines := []string{header}
-	for _, e := range slices.Backward(listTimeline(stack)) {
+	for _, e := range slices.Backward(stack.Timeline) {
 		switch row := rows[e.Revision]; {
 		case e.Kind != shoalapi.TimelineRevision:
 			lines = append(lines, describeRestorePoint(e, now))
@@ -36,33 +36,6 @@ func printTimeline(out io.Writer, stack shoalapi.Stack, now time.Time) error {
 
 	_, err := fmt.Fprintln(out, strings.Join(lines, "\n"))
 	return err
-}
-
-// listTimeline returns a stack's timeline. For managers up to version 0.6, it has the revisions and the checkpoints.
-func listTimeline(stack shoalapi.Stack) []shoalapi.TimelineEntry {
-	if len(stack.Timeline) > 0 {
-		return stack.Timeline
-	}
-
-	var timeline []shoalapi.TimelineEntry
-	for _, r := range stack.Revisions {
-		timeline = append(timeline, shoalapi.TimelineEntry{Kind: shoalapi.TimelineRevision, Revision: r.Number})
-		for _, c := range stack.Checkpoints {
-			if c.Revision != r.Number {
-				continue
-			}
-
-			timeline = append(timeline, shoalapi.TimelineEntry{
-				Kind:    shoalapi.TimelineCheckpoint,
-				Name:    "checkpoint",
-				At:      c.At,
-				Summary: fmt.Sprintf("data of revision %d, before %d", c.Revision, c.Before),
-				Volumes: c.Volumes,
-				EndsAt:  c.EndsAt,
-			})
-		}
-	}
-	return timeline
 }
 
 // formatRevisions returns the header of the table of revisions, and its rows by their numbers.
@@ -155,7 +128,7 @@ func printWaysBack(w io.Writer, name string, stack shoalapi.Stack) {
 	const rollback = "shoal stack rollback --with-data"
 
 	var step, named, backups string
-	for _, e := range listTimeline(stack) {
+	for _, e := range stack.Timeline {
 		switch e.Kind {
 		case shoalapi.TimelineRevision, shoalapi.TimelineDeletedCheckpoint:
 			continue
@@ -165,9 +138,6 @@ func printWaysBack(w io.Writer, name string, stack shoalapi.Stack) {
 
 		named = fmt.Sprintf("To restore an indented entry, with its code if Shoal still has that:\n"+
 			"  %s --to NAME %s\n", rollback, name)
-		if len(stack.Timeline) == 0 { // managers up to version 0.6 accept only revision numbers
-			named = fmt.Sprintf("To restore a checkpoint, with its code:\n  %s --to REVISION %s\n", rollback, name)
-		}
 		if e.IsChosen {
 			step = fmt.Sprintf("To go back one step, to %s:\n  %s %s\n", daemon.Printable(e.Name), rollback, name)
 		}

@@ -72,22 +72,3 @@ To restore an earlier backup:
 		t.Errorf("got\n%s\nwant\n%s", &out, want)
 	}
 }
-
-func TestHistoryListsTheCheckpointsOfOlderManagers(t *testing.T) {
-	stack := shoalapi.Stack{
-		Revisions:   []shoalapi.StackRevision{{Outcome: cluster.Outcome{Number: 1}}},
-		Checkpoints: []shoalapi.StackCheckpoint{{Revision: 1, Before: 2}},
-	}
-
-	var out strings.Builder
-	if err := printTimeline(&out, stack, time.Now()); err != nil {
-		t.Fatal(err)
-	}
-	printWaysBack(&out, "s", stack)
-
-	for _, want := range []string{"checkpoint: data of revision 1, before 2", "--to REVISION s"} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("got\n%s\nwant %q", &out, want)
-		}
-	}
-}

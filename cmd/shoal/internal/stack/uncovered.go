@@ -31,8 +31,8 @@ func warnOfUncoveredPaths(ctx context.Context, cli *dryrun.Cli, isRemoved func(s
 		fmt.Fprintln(cli.Err(), "WARNING:", daemon.Printable(sentence))
 	}
 	if len(sentences) > 0 {
-		fmt.Fprintln(cli.Err(), "  If only a wider route is left for such a path, an edge of version 0.7 or later\n"+
-			"  responds with 503 there, until a service has a route for the path.")
+		fmt.Fprintln(cli.Err(), "  If only a wider route is left for such a path, the edge responds with 503 there,\n"+
+			"  until a service has a route for the path.")
 	}
 	return len(sentences) > 0
 }

@@ -54,14 +54,14 @@ only warnings.`,
 
 	check.Flags().StringSliceVarP(&files, "compose-file", "c", nil, `Path to a Compose file, or "-" to read from stdin`)
 	check.Flags().StringArrayVar(&profiles, "profile", nil, `Also check the services of this profile ("*" for all)`)
-	check.Flags().String("reading", "", `Compatibility mode: "compose" or "swarm"`)
+	addModeFlag(check.Flags(), `Compatibility mode: "compose" or "swarm"`)
 	return check
 }
 
 // chooseFilesToValidate returns the options of `stack deploy` if files are named in its way, and otherwise those of
 // `compose up`.
 func (p *project) chooseFilesToValidate(cmd *cobra.Command, named []string) (compose.Options, error) {
-	mode, err := askedReading(cmd.Flags(), "")
+	mode, err := readModeFlag(cmd.Flags())
 	if err != nil {
 		return compose.Options{}, err
 	}
@@ -70,7 +70,7 @@ func (p *project) chooseFilesToValidate(cmd *cobra.Command, named []string) (com
 	}
 
 	opts := deploy.Defaults(deploy.AsDocker)
-	if mode == compose.ReadingCompose {
+	if mode == compose.ModeCompose {
 		opts = deploy.Defaults(deploy.FromFolder)
 	}
 

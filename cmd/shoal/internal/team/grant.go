@@ -98,12 +98,6 @@ func (o trustOptions) parse() (_ *cluster.CITrust, err error) {
 }
 
 func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.AccountRequest, safe policy.SafeFlag) error {
-	if request.CI != nil { // an older leader would ignore it
-		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "--issuer"); err != nil {
-			return err
-		}
-	}
-
 	earlier, err := fetchClaimNames(ctx, dockerCLI, request)
 	if err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 
@@ -32,9 +31,8 @@ func revoke(ctx context.Context, dockerCLI command.Cli, method, path string, req
 	}
 	defer resp.Body.Close()
 
-	// An older leader responds without a body.
 	err = json.NewDecoder(io.LimitReader(resp.Body, maxResponseBytes)).Decode(&revocation)
-	if err != nil && !errors.Is(err, io.EOF) {
+	if err != nil {
 		return revocation, fmt.Errorf("the change is made, but the list of what is left cannot be read: %w", err)
 	}
 	return revocation, nil

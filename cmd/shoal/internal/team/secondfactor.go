@@ -8,7 +8,6 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -57,7 +56,7 @@ the password may be stolen too, run 'shoal console user reset' first.`,
 
 func changeSecondFactors(ctx context.Context, dockerCLI command.Cli, path string, request any, done string) error {
 	if err := changeTeam(ctx, dockerCLI, path, request); err != nil {
-		return daemon.ExplainOldManager(err, "a second factor")
+		return err
 	}
 
 	_, err := fmt.Fprintln(dockerCLI.Out(), done)

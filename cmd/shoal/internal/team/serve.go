@@ -69,18 +69,8 @@ func runServe(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet) 
 	if team.Spec.Host == "" { // the leader would choose its own address, which a cloud's next server does not have
 		team.Spec.Host = daemon.FindPublicAddress(dockerCLI, daemon.ReadInfo(ctx, dockerCLI.Client())).Host()
 	}
-	if err := daemon.ApplyFromFlag(ctx, dockerCLI, flags, &team.Spec.From); err != nil {
+	if err := daemon.ApplyFromFlag(flags, &team.Spec.From); err != nil {
 		return err
-	}
-	if team.Spec.SelfSigned { // an older leader would ignore the setting
-		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "--self-signed"); err != nil {
-			return err
-		}
-	}
-	if team.Spec.OIDC.Scopes != "" || team.Spec.OIDC.TrustMail { // likewise
-		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "--oidc-scopes or --oidc-trust-mail"); err != nil {
-			return err
-		}
 	}
 	if err := changeTeam(ctx, dockerCLI, shoalapi.PathTeamServe, team.Spec); err != nil {
 		return err

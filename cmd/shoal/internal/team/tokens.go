@@ -82,7 +82,7 @@ func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.Tok
 	token := cluster.NewToken(team.Addresses, team.Pin)
 	request.SessionID = token.SessionID()
 	err = safe.Grant(ctx, dockerCLI, request.Roles, func() error {
-		return daemon.ExplainOldManager(changeTeam(ctx, dockerCLI, shoalapi.PathTokens, request), "a token")
+		return changeTeam(ctx, dockerCLI, shoalapi.PathTokens, request)
 	})
 	if err != nil || dryrun.IsActive(dockerCLI) {
 		return err
@@ -102,12 +102,8 @@ func fetchTokens(ctx context.Context, dockerCLI command.Cli) (tokens []cluster.T
 	return tokens, body, err
 }
 
-// namesOfValidTokens returns none for a daemon that knows no tokens.
 func namesOfValidTokens(ctx context.Context, dockerCLI command.Cli) (names []string, err error) {
 	tokens, _, err := fetchTokens(ctx, dockerCLI)
-	if daemon.LacksRoute(err) {
-		return nil, nil
-	}
 
 	for _, t := range tokens {
 		if !t.Expired {
@@ -128,7 +124,7 @@ func newTokenListCommand(dockerCLI command.Cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			tokens, body, err := fetchTokens(cmd.Context(), dockerCLI)
 			if err != nil {
-				return daemon.ExplainOldManager(err, "a token")
+				return err
 			}
 
 			if quiet {
@@ -179,7 +175,7 @@ func removeToken(ctx context.Context, dockerCLI command.Cli, name string) error 
 
 	revocation, err := revoke(ctx, dockerCLI, http.MethodDelete, shoalapi.PathToken.For(name), nil)
 	if err != nil {
-		return daemon.ExplainOldManager(err, "a token")
+		return err
 	}
 
 	fmt.Fprintln(dockerCLI.Out(), name)

@@ -89,9 +89,6 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, file string, withImag
 	}
 
 	resp, err := daemon.Do(ctx, dockerCLI, http.MethodPost, shoalapi.PathSwarmBackup, "", nil)
-	if daemon.LacksRoute(err) { // an older daemon serves it by GET
-		resp, err = daemon.Do(ctx, dockerCLI, http.MethodGet, shoalapi.PathSwarmBackup, "", nil)
-	}
 	if err != nil {
 		return err
 	}

@@ -57,7 +57,7 @@ func runPorts(ctx context.Context, dockerCLI command.Cli, format string) error {
 	var list shoalapi.Ports
 	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPorts, maxCheckSize, &list)
 	if err != nil {
-		return daemon.ExplainOldManager(err, "shoal ports")
+		return err
 	}
 
 	for _, n := range list.Silent {

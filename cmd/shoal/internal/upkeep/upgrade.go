@@ -1,10 +1,7 @@
 package upkeep
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 
 	"github.com/docker/cli/cli"
@@ -12,38 +9,29 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func newFinishUpgradeCommand(dockerCLI command.Cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "finish-upgrade",
-		Short: "Turn on a new version's defaults, which rules out a downgrade",
-		Long: `After an upgrade, the swarm stores only data that the previous version can
-read, so you can still downgrade the managers. This command raises the swarm's
-feature level to the level that its managers support, and turns on the new
-version's defaults. Afterwards you cannot downgrade the managers.
+		Short: "Finish an upgrade, which rules out a downgrade",
+		Long: `After an upgrade, the swarm stores only data that the previous release can
+read, so you can still downgrade the managers. This command ends that period.
+The first change of a stack ends it too. All managers must be upgraded.
 
-Using a new feature for the first time also raises the level. Existing
-services do not change.`,
+Afterwards you can go back only by restoring the cluster state. The leader
+first saves it in its data directory, unless the swarm has autolock.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			PrintUpgradeNotes(cmd.Context(), dockerCLI, cluster.Level) // they end with the upgrade
-
-			resp, err := daemon.Do(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathFinishUpgrade, "", nil)
+			var finished shoalapi.FinishedUpgrade
+			_, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodPost, shoalapi.PathFinishUpgrade,
+				daemon.MaxShortResponse, &finished)
 			if err != nil {
 				return err
 			}
-			defer resp.Body.Close()
 
-			var levels shoalapi.FinishedUpgrade
-			err = json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&levels)
-			if err != nil && !errors.Is(err, io.EOF) { // daemons up to 0.2.0 send no body
-				return fmt.Errorf("reading the daemon's response: %w", err)
-			}
-
-			fmt.Fprintln(dockerCLI.Out(), describeFinish(levels))
+			fmt.Fprintln(dockerCLI.Out(), describeFinish(finished))
 			return nil
 		},
 		Annotations:           daemon.ManagerAnnotations(),
@@ -51,22 +39,14 @@ services do not change.`,
 	}
 }
 
-func describeFinish(levels shoalapi.FinishedUpgrade) string {
-	switch {
-	case levels.To == 0:
-		return "The swarm has the feature level of 0.2.0, which a manager still runs.\n" +
-			"For a higher one, upgrade every manager and run this again."
-	case levels.From >= levels.To:
-		return fmt.Sprintf("The swarm has feature level %d already. Nothing was changed.", levels.From)
+func describeFinish(finished shoalapi.FinishedUpgrade) string {
+	if finished.From >= finished.To {
+		return "The upgrade is already finished. Nothing was changed."
 	}
 
-	text := fmt.Sprintf("The upgrade is finished: the swarm's feature level rose from %d to %d.\n",
-		levels.From, levels.To)
-	if levels.From < cluster.Level3 {
-		text += "Alerts and the audit log are on. New services stay with their volumes' data and\nspread over zones.\n"
+	text := "The upgrade is finished. Managers can no longer be downgraded."
+	if finished.Saved != "" {
+		text += "\nThe cluster state from before is saved: " + daemon.Printable(finished.Saved)
 	}
-	if levels.To == cluster.Level4 {
-		return text + "Managers can no longer be downgraded to 0.2.0 or earlier."
-	}
-	return text + "Managers can no longer be downgraded to a version of a lower level."
+	return text
 }

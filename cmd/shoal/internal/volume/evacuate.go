@@ -26,9 +26,6 @@ func List(ctx context.Context, cli command.Cli) ([]cluster.VolumeStatus, error) 
 // ListFolderRepositories returns the backup repositories that are folders.
 func ListFolderRepositories(ctx context.Context, cli command.Cli) (all []cluster.BackupPlaceSpec, err error) {
 	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathPlaces, maxListSize, &all)
-	if daemon.LacksRoute(err) {
-		return nil, nil
-	}
 
 	isRemote := func(p cluster.BackupPlaceSpec) bool { return !strings.HasPrefix(p.Address, "/") }
 	return slices.DeleteFunc(all, isRemote), err

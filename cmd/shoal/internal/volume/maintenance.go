@@ -5,11 +5,9 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -19,11 +17,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const (
-	maintenanceTimeout = time.Minute
-	// longestFailoverDelay is the highest --recover-after. Unlike "never", it keeps the volume's lease.
-	longestFailoverDelay = 365 * 24 * time.Hour
-)
+const maintenanceTimeout = time.Minute
 
 // Outage describes the planned outage of one node.
 type Outage struct {
@@ -82,60 +76,12 @@ func SuspendFailover(
 	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	defer cancel()
 
-	volumes, err := fetchTracked(ctx, cli)
-	volumes = slices.DeleteFunc(volumes, func(v cluster.VolumeStatus) bool {
-		return v.HomeID != nodeID || v.Settings.RecoverAfter == 0
-	})
-	if err != nil {
-		return nil, err
-	}
-
 	setWindow := func(ctx context.Context, window time.Duration) error {
 		req := shoalapi.MaintenanceRequest{Node: nodeID, Window: min(window, cluster.MaxMaintenance)}
 		return daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathVolumeMaintenance, req, nil)
 	}
 
-	// An older leader lacks the route, and a newer one refuses this valid request while any manager is older.
-	err = setWindow(ctx, window)
-	if hasOldManager := daemon.LacksRoute(err) || errdefs.IsInvalidArgument(err); hasOldManager {
-		return delayFailover(ctx, cli, volumes)
-	}
-	return func(ctx context.Context) error {
-		if err := setWindow(ctx, 0); !daemon.LacksRoute(err) { // after a downgrade, the window has no effect
-			return err
-		}
-		return nil
-	}, err
-}
-
-// delayFailover is [SuspendFailover] for managers before version 0.5, which have no maintenance windows. It changes
-// the volumes' settings, so it first prints how to change them back.
-func delayFailover(
-	ctx context.Context, cli command.Cli, volumes []cluster.VolumeStatus,
-) (resume func(context.Context) error, err error) {
-	setDelay := func(ctx context.Context, id string, delay time.Duration) error {
-		req := cluster.VolumeRequest{Volume: id, Settings: map[string]string{cluster.LabelRecoverAfter: delay.String()}}
-		return daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathVolumeUpdate, req, nil)
-	}
-
-	if len(volumes) > 0 {
-		fmt.Fprintln(cli.Out(), "      turning failover off; if this command fails, turn it on again with:")
-	}
-	for _, v := range volumes {
-		fmt.Fprintf(cli.Out(), "        shoal volume update --recover-after %s %s\n", v.Settings.RecoverAfter, v.Ref)
-		if err := setDelay(ctx, v.ID, longestFailoverDelay); err != nil {
-			return nil, err
-		}
-	}
-
-	return func(ctx context.Context) error {
-		for _, v := range volumes {
-			if err := setDelay(ctx, v.ID, v.Settings.RecoverAfter); err != nil {
-				return err
-			}
-		}
-		return nil
-	}, nil
+	return func(ctx context.Context) error { return setWindow(ctx, 0) }, setWindow(ctx, window)
 }
 
 // CheckStranded returns an error if a drain of the node would wait forever, because it has lost data that only a user

@@ -31,7 +31,7 @@ func warnOfMismatch(ctx context.Context, cli command.Cli, v *cluster.VolumeStatu
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(users)) {
-		// An older daemon knows no marks. After any other error, `status` still shows the mismatch.
+		// After an error, `status` still shows the mismatch.
 		var stack shoalapi.Stack
 		path := shoalapi.PathStack.For(name) + "?brief=1"
 		_, _ = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &stack)

@@ -168,21 +168,6 @@ func ReadKeyFile(in io.Reader, file string) (string, error) {
 }
 
 func putPlace(ctx context.Context, dockerCLI command.Cli, path string, req cluster.BackupPlaceRequest) error {
-	if req.All != nil && *req.All || req.Records != nil && *req.Records || req.Keep != "" || req.TakeBack {
-		// An older leader would ignore these.
-		feature := cluster.Feature{Name: "a backup repository for the whole swarm", Level: cluster.Level5}
-		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
-			return err
-		}
-	}
-
-	if req.UsesREST() || req.AppendOnly {
-		feature := cluster.Feature{Name: "a backup repository on a REST server", Level: cluster.Level6}
-		if _, err := daemon.CheckFeature(ctx, dockerCLI, feature); err != nil {
-			return err
-		}
-	}
-
 	var result cluster.BackupPlaceResult
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, req, &result); err != nil {
 		return err

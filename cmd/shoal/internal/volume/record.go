@@ -106,12 +106,6 @@ mounts a volume with this name, and has no data yet, starts on that node.`,
 }
 
 func runAdopt(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequest) error {
-	if len(req.Slots) > 0 {
-		if _, err := daemon.CheckLevel4(ctx, dockerCLI, "--slot"); err != nil {
-			return err
-		}
-	}
-
 	known, err := fetchVolumes(ctx, dockerCLI, "")
 	if err != nil {
 		return err

@@ -44,7 +44,7 @@ or if a lifecycle rule expires or archives files that the backups need.`,
 			ctx, path := cmd.Context(), shoalapi.PathBackupStatus+"?probe=1"
 			body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &s)
 			if err != nil {
-				return daemon.ExplainOldManager(err, "shoal backup status")
+				return err
 			}
 
 			printText := func(w io.Writer) {

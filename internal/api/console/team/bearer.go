@@ -25,8 +25,6 @@ var (
 	errUnknownBearer   = errdefs.ErrUnauthenticated.WithMessage("the token was removed, has expired or is another swarm's")
 	errNoAPI           = errdefs.ErrUnavailable.WithMessage(
 		"this console dates from an older version and serves no API: run 'shoal console serve' again")
-	errOldManagers = errdefs.ErrUnavailable.WithMessage( // strangers get it too, so it names none
-		"the API needs a newer version of Shoal on every manager: run 'shoal upgrade', then 'shoal console serve'")
 	errBrowser     = errdefs.ErrPermissionDenied.WithMessage("browsers may not use the API")
 	errUnconfirmed = &refusal{
 		status: http.StatusServiceUnavailable,
@@ -199,8 +197,6 @@ func (s *Server) checkServesAPI() error {
 	switch settings := snap.Console(); {
 	case settings == nil:
 		return errNotServed
-	case !snap.HasLevel(cluster.Level4) && !snap.ManagersSupport(cluster.Level4):
-		return errOldManagers // an older leader would read a bearer's sign-in as a browser's
 	case !settings.ServesAPI:
 		return errNoAPI
 	}

@@ -17,7 +17,6 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
@@ -232,19 +231,6 @@ func TestARestartedManagerBelievesNoTokenWithoutALeader(t *testing.T) {
 	b.want(b.getWith(token, "/services"), "200 ")
 	b.noLeader.Store(true)
 	b.want(b.getWith(token, "/services"), "200 ") // as in an election
-}
-
-func TestAnOlderManagerClosesTheAPI(t *testing.T) {
-	b := newAPIWorld(t).signedIn()
-	older := &cluster.Node{Level: cluster.Level3}
-	older.ID, older.Spec.Role = "older", swarm.NodeRoleManager
-	b.put(older)
-
-	const refusal = "needs a newer version of Shoal on every manager"
-	for _, path := range []string{"/services", "/v2/", "/hooks/shop"} {
-		b.want(b.getWith(cluster.NewToken(nil, ""), path), refusal)
-	}
-	b.want(b.post("/auth/confirm", wire.SignInForm{Key: strings.Repeat("A", 43)}), refusal)
 }
 
 func TestAnOlderConsoleServesNoAPIUntilItIsServedAgain(t *testing.T) {

@@ -67,13 +67,6 @@ func (s *Server) checkSecondFactor(
 			"an admin requires a second factor: you can replace yours, but not remove it")
 	}
 
-	if enrolls {
-		// An older leader would start the session, and drop the factor.
-		if err := snap.CheckLevel(cluster.Level7, "a second factor"); err != nil {
-			return check, err
-		}
-	}
-
 	check.response.NeedsCode = a.SecondFactor != nil && form.Code == ""
 	if enrolls && form.NewKey == "" {
 		check.response.Enrollment, err = newEnrollment(snap.Console().Spec.Host, a.ID)

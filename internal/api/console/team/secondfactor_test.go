@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/pquerna/otp/totp"
 
 	"shoal.dev/shoal/internal/api/console/wire"
@@ -155,7 +154,6 @@ func TestEnrollmentNeedsThePasswordAndACode(t *testing.T) {
 	b.want(b.get("/auth/factor"), `{"Enrolled":true,"RecoveryCodes":10}`)
 	b.want(other.get("/auth/factor"), "401 ")
 	b.want(other.post("/auth/password", annaWith(form.NewCode)), "wrong or was used")
-	b.want(b.store.Snapshot().Swarm().Level, fmt.Sprint(cluster.Level7))
 
 	a, _ := store.Get[*cluster.Account](b.store.Snapshot(), "anna")
 	if stored, _ := json.Marshal(a); strings.Contains(string(stored), normalizeCode(codes[0])) {
@@ -278,17 +276,4 @@ func TestTheLeaderRefusesASignInThatSkipsTheFactor(t *testing.T) {
 	b.want(signIn("anna"), "anna needs a second factor")
 	b.must(b.SetSecondFactorPolicy(t.Context(), cluster.SecondFactorPolicy{Required: true}))
 	b.want(signIn("bob"), "bob needs a second factor")
-}
-
-func TestSecondFactorsWaitForOlderManagers(t *testing.T) {
-	b := newWorld(t).newUser("anna")
-	old := &cluster.Node{Level: cluster.Level6}
-	old.ID, old.Spec.Role, old.Description.Hostname = "old", swarm.NodeRoleManager, "node2"
-	_, _, err := b.store.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.Create(old)}}})
-	b.must(err)
-
-	const want = "upgrade or demote node2"
-	b.want(b.post("/auth/password", wire.SignInForm{Name: "anna", Password: password, Enroll: true}), want)
-	b.want(b.SetSecondFactorPolicy(t.Context(), cluster.SecondFactorPolicy{Required: true}), want)
-	b.step("/auth/password", annaWith(""))
 }

@@ -52,7 +52,8 @@ func newWorld(t *testing.T) *world {
 	w := &world{Control: control.New(nil), t: t, store: store.New()}
 	w.provider = newFakeProvider(t)
 	store.NewLocal(w.store)
-	_, _, err := w.store.Propose(t.Context(), []store.Group{{Changes: []store.Change{store.Create(&cluster.Swarm{})}}})
+	create := store.Create(&cluster.Swarm{Level: cluster.Level})
+	_, _, err := w.store.Propose(t.Context(), []store.Group{{Changes: []store.Change{create}}})
 	w.must(err)
 
 	barrier := func(context.Context) error {

@@ -38,9 +38,6 @@ func (r Reader) Activity(stack string) *wire.Activity {
 
 	slices.SortStableFunc(entries, newestFirst)
 	out := &wire.Activity{Entries: entries}
-	if !r.Records.HasLevel(cluster.Level3) {
-		out.Warning = "Changes are not recorded until you upgrade all managers and run 'shoal swarm finish-upgrade'."
-	}
 	return out
 }
 

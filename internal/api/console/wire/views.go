@@ -304,7 +304,6 @@ type Source struct {
 // Activity is the view "activity" or "activity/STACK".
 type Activity struct {
 	Entries []ActivityEntry // the latest, newest first
-	Warning string          `json:",omitempty"` // why users' changes are missing
 }
 
 // ActivityEntry is a user's change or, without Who, an event.

@@ -54,7 +54,7 @@ func NewSwarm(state State) *Swarm {
 }
 
 func swarmRecord() *cluster.Swarm {
-	s := &cluster.Swarm{}
+	s := &cluster.Swarm{Level: cluster.Level}
 	s.ID = "swarm1"
 	s.JoinTokens = swarm.JoinTokens{Worker: "SWMTKN-1-w", Manager: "SWMTKN-1-m"}
 	control.SetSwarmDefaults(&s.Spec)

@@ -217,19 +217,6 @@ var extendedLabels = []string{
 	".services.s.loadbalancer.responseforwarding.flushinterval=-1",
 }
 
-func TestWhatAnOlderVersionRefusesIsExtended(t *testing.T) {
-	for _, text := range extendedLabels {
-		if d, err := Parse(split(rule + text)); err != nil || !d.IsExtended() {
-			t.Errorf("%s: %+v, %v, want it extended", text, d, err)
-		}
-	}
-
-	forms, _ := os.ReadFile("testdata/forms.labels")
-	if d, err := Parse(split(string(forms))); err != nil || d.IsExtended() {
-		t.Errorf("the labels of 0.2.0 are extended, or %v", err)
-	}
-}
-
 func TestLabelsWithoutEffectAreListed(t *testing.T) {
 	want := []string{"traefik.backend", "traefik.http.routers.other.ruleSyntax", "traefik.my/own"}
 	d, err := Parse(split(rule + "traefik.docker.network=n\n" + strings.Join(want, "=v2\n") + "=1"))

@@ -56,10 +56,6 @@ func (Planner) AllKeys(*store.Snapshot) []reconcile.Key { return []reconcile.Key
 
 // Plan checks all rules.
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) reconcile.Plan {
-	if !snap.HasLevel(cluster.Level3) {
-		return reconcile.Plan{}
-	}
-
 	if changes := expireNotice(snap, env.Now); changes != nil {
 		return reconcile.Plan{Groups: []store.Group{{Why: "a notice has expired", Changes: changes}}, ReplanAt: env.Now}
 	}

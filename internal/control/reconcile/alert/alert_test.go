@@ -22,7 +22,7 @@ type fixture struct{ *plantest.Swarm }
 func newFixture(t testing.TB) fixture {
 	f := fixture{plantest.New(t)}
 	f.Store.SetClock(func() time.Time { return f.Now })
-	f.Put(&cluster.Swarm{Level: cluster.Level3}, &cluster.Receiver{ID: "ops"})
+	f.Put(&cluster.Swarm{Level: cluster.Level}, &cluster.Receiver{ID: "ops"})
 	f.Node("a")
 	f.Node("b")
 	return f
@@ -124,17 +124,6 @@ func TestBriefProblemLeavesNoTrace(t *testing.T) {
 	f.expect("ops")
 	if len(f.alerts()) != 0 {
 		t.Error(f.alerts())
-	}
-}
-
-func TestNothingIsWrittenBeforeTheUpgradeIsFinished(t *testing.T) {
-	f := newFixture(t)
-	plantest.Change(f.Swarm, cluster.SingletonID, func(s *cluster.Swarm) { s.Level = cluster.Level2 })
-	f.set(down, "a")
-	f.pass(time.Hour)
-
-	if list := f.Store.Snapshot().Alerts(f.Now, true); len(list.Alerts) != 0 || len(list.Warnings) != 1 {
-		t.Error(list)
 	}
 }
 

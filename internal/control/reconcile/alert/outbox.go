@@ -95,7 +95,7 @@ func (b *planBuilder) isAudible(a *cluster.Alert) bool {
 // repeatIfDue makes a critical alert news again for its receivers, once a day.
 func (b *planBuilder) repeatIfDue(a *cluster.Alert) {
 	isDue := b.env.Now.Sub(cmp.Or(a.RepeatedAt, a.FiredAt)) >= cluster.AlertRepeatInterval
-	if !isDue || a.Level != cluster.AlertCritical || !b.isAudible(a) || !b.snap.ManagersSupport(cluster.Level6) {
+	if !isDue || a.Level != cluster.AlertCritical || !b.isAudible(a) {
 		return
 	}
 
@@ -106,7 +106,7 @@ func (b *planBuilder) repeatIfDue(a *cluster.Alert) {
 // addCause makes a critical alert news again if it has not had this cause before, and reports whether it did. The
 // owner who has freed space must learn that the inodes have run out too.
 func (b *planBuilder) addCause(a *cluster.Alert, cause string) bool {
-	if cause == "" || slices.Contains(a.Causes, cause) || !b.snap.ManagersSupport(cluster.Level6) {
+	if cause == "" || slices.Contains(a.Causes, cause) {
 		return false
 	}
 

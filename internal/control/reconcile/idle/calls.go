@@ -17,14 +17,13 @@ import (
 
 // callers caches what one plan has found out about them. Resting stacks need only the survey of the nodes.
 type callers struct {
-	isSurveyed            bool
-	isAwaited, hasOldNode bool
+	isSurveyed, isAwaited bool
 
 	// stacks has, by network and node, the stack with which all tasks there sleep, or "" if there is no such stack.
 	stacks map[string]map[string]string
 }
 
-// surveyNodes notes whether any node has a waiting call, and whether any is too old to report one.
+// surveyNodes notes whether any node has a waiting call.
 func (b *planBuilder) surveyNodes() {
 	if b.callers.isSurveyed {
 		return
@@ -32,18 +31,12 @@ func (b *planBuilder) surveyNodes() {
 
 	b.callers.isSurveyed = true
 	for n := range store.List[*cluster.Node](b.snap) {
-		if n.Status.State != swarm.NodeStateDown && ignoresCalls(n) {
-			b.callers.hasOldNode = true
-		}
-
 		report, _ := b.reportOf(n.ID)
 		for _, calls := range report.Calls {
 			b.callers.isAwaited = b.callers.isAwaited || calls.IsAwaited
 		}
 	}
 }
-
-func ignoresCalls(n *cluster.Node) bool { return n.FeatureLevel() < cluster.Level8 }
 
 // indexTasks fills in [callers.stacks] for the networks of the sleepers.
 func (b *planBuilder) indexTasks() {
@@ -159,34 +152,6 @@ func (b *planBuilder) findCaller(s stack) sleep.Cause {
 	isWaiting := func(calls sleep.Traffic, _ time.Time) bool { return calls.IsAwaited && calls.Nap == nap }
 	if b.callers.isAwaited && b.hasCalls(s, isWaiting) {
 		return sleep.ForCall
-	}
-	if !b.callers.hasOldNode {
-		return ""
-	}
-
-	// The tasks of other stacks cause no plan, and an old node does not report them.
-	b.replanAt(b.env.Now.Add(reportInterval))
-	if b.findUnwatchedCaller(s) != "" {
-		return sleep.ForChange
-	}
-	return ""
-}
-
-// findUnwatchedCaller returns the obstacle if an older version would let a connection to the stack fail, or "".
-func (b *planBuilder) findUnwatchedCaller(s stack) string {
-	if b.surveyNodes(); !b.callers.hasOldNode {
-		return ""
-	}
-
-	for _, svc := range s.sleepers {
-		nodes := b.listCallingNodes(svc)
-		switch i := slices.IndexFunc(nodes, ignoresCalls); {
-		case i >= 0:
-			return "node " + nodes[i].Description.Hostname + " is too old to wake it for a connection from another " +
-				"service: upgrade that node"
-		case len(nodes) > 0 && !b.snap.ManagersSupport(cluster.Level8):
-			return "a manager is too old to wake it for a connection from another service: upgrade all managers"
-		}
 	}
 	return ""
 }

@@ -25,7 +25,6 @@ type callHarness struct {
 
 func newCallHarness(t *testing.T) *callHarness {
 	h := &callHarness{harness: newHarness(t, "shop"), calls: &sleep.Traffic{IdleFor: time.Hour}, confirms: true}
-	plantest.Change(h.Swarm, "n1", func(n *cluster.Node) { n.Level = cluster.Level8 })
 	plantest.Change(h.Swarm, "shop_db", func(s *cluster.Service) {
 		s.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "shared"}}
 	})
@@ -67,7 +66,7 @@ func TestCallsKeepAStackAwake(t *testing.T) {
 	} {
 		t.Run(reason, func(t *testing.T) {
 			h := newCallHarness(t)
-			h.addCaller(cluster.Level8)
+			h.addCaller(cluster.Level)
 			h.calls = calls
 			h.run(time.Hour)
 			h.wantState("shop", shoalapi.Awake, reason)
@@ -81,7 +80,7 @@ func TestCallsKeepAStackAwake(t *testing.T) {
 
 func TestNothingStopsUntilTheCallersNodeHasConfirmed(t *testing.T) {
 	h := newCallHarness(t)
-	h.addCaller(cluster.Level8)
+	h.addCaller(cluster.Level)
 	h.events, h.confirms = nil, false
 
 	h.run(time.Hour)
@@ -101,7 +100,7 @@ func TestACallWakesAStack(t *testing.T) {
 	h.run(time.Hour)
 	h.wantState("shop", shoalapi.Asleep, "")
 
-	h.addCaller(cluster.Level8)
+	h.addCaller(cluster.Level)
 	h.run(0)
 	h.wantState("shop", shoalapi.Asleep, "")
 
@@ -110,22 +109,6 @@ func TestACallWakesAStack(t *testing.T) {
 	if got := h.describe("shop"); got.State != shoalapi.Waking || got.Cause != sleep.ForCall {
 		t.Errorf("the stack is %s, want it to wake for %s", got, sleep.ForCall)
 	}
-}
-
-func TestACallerOnAnOldNodeWakesAStackAndKeepsItAwake(t *testing.T) {
-	h := newCallHarness(t)
-	h.calls = nil
-	h.run(time.Hour)
-	h.wantState("shop", shoalapi.Asleep, "")
-
-	h.addCaller(cluster.Level7)
-	h.run(0)
-	h.run(time.Hour)
-	h.wantState("shop", shoalapi.Awake, "node second is too old")
-
-	plantest.Change(h.Swarm, "n2", func(n *cluster.Node) { n.Status.State = swarm.NodeStateDown })
-	h.run(0)
-	h.wantState("shop", shoalapi.Asleep, "")
 }
 
 func TestADependentThatHasYetToStartWakesAStack(t *testing.T) {

@@ -295,7 +295,7 @@ func (b *planBuilder) wake(r wakeRequest) {
 		// A program may connect to another before that listens. A lone service is spared the change to the firewall.
 		if len(r.sleepers) > 1 {
 			svc.Gap = cluster.NewGap(&svc.Spec, b.env.Now)
-			svc.Sleep.AwaitsStack = b.mayInstructEdge(svc)
+			svc.Sleep.AwaitsStack = svc.WantsEdge()
 		}
 	})
 }

@@ -40,7 +40,7 @@ type harness struct {
 
 func newHarness(t testing.TB, stacks ...string) *harness {
 	h := &harness{Swarm: plantest.New(t), lastUse: map[string]time.Time{}, isAwaited: map[string]bool{}}
-	h.Node("n1", func(n *cluster.Node) { n.Level, n.Spec.Role = cluster.Level7, swarm.NodeRoleManager })
+	h.Node("n1", func(n *cluster.Node) { n.Level, n.Spec.Role = cluster.Level, swarm.NodeRoleManager })
 	h.Put(&cluster.Edge{ID: cluster.SingletonID, Enabled: true})
 
 	for _, stack := range stacks {
@@ -213,9 +213,6 @@ func TestWhatKeepsAStackAwake(t *testing.T) {
 		"shop_db has been at work": editReport(func(r *sleep.Report) {
 			r.Work["shop_db"] = sleep.Work{IdleFor: 50 * time.Second}
 		}),
-		"too old to wake it": func(h *harness) {
-			plantest.Change(h.Swarm, "n1", func(n *cluster.Node) { n.Level = cluster.Level6 })
-		},
 		"no node runs the edge": func(h *harness) {
 			plantest.Change(h.Swarm, cluster.SingletonID, func(e *cluster.Edge) { e.Enabled = false })
 		},

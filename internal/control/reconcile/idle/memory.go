@@ -168,7 +168,7 @@ func (b *planBuilder) findShortage(s stack, promised map[string]int64) (shortage
 		report, at := b.reportOf(id)
 		spare := report.FreeMemory - promised[id] - headroomOf(report)
 		switch {
-		case at.IsZero() && !isTooOld(n) && b.env.Now.Sub(b.env.Observed.LeaderSince()) < newLeaderPatience:
+		case at.IsZero() && b.env.Now.Sub(b.env.Observed.LeaderSince()) < newLeaderPatience:
 			return "", false
 		case report.TotalMemory > 0 && needs[id]-returned[id] > spare:
 			return fmt.Sprintf("node %s cannot spare the %s of memory that the stack last used there",

@@ -25,8 +25,8 @@ func (b *planBuilder) findCause(s stack) sleep.Cause {
 		return cause
 	}
 
-	// Without the edge no request could wake the stack, and an older edge would answer each with 503.
-	if s.hasRoute() && (b.snap.Edge() == nil || slices.ContainsFunc(b.edges, isTooOld)) {
+	// Without the edge no request could wake the stack.
+	if s.hasRoute() && b.snap.Edge() == nil {
 		return sleep.ForChange
 	}
 
@@ -42,8 +42,6 @@ func (b *planBuilder) findCause(s stack) sleep.Cause {
 	}
 	return ""
 }
-
-func isTooOld(n *cluster.Node) bool { return n.FeatureLevel() < cluster.Level7 }
 
 // findVisitor returns the cause if a request or a command is waiting for one of the stack's services.
 func (b *planBuilder) findVisitor(s stack) sleep.Cause {

@@ -154,25 +154,12 @@ func (b *planBuilder) findLastingObstacle(s stack) string {
 	for _, svc := range b.snap.StackServices(s.name) {
 		specs[svc.Spec.Name] = svc.Spec
 	}
-	if obstacle := cmp.Or(FindObstacle(specs), findSharedMount(specs), b.findUnwatchedCaller(s)); obstacle != "" {
+	if obstacle := cmp.Or(FindObstacle(specs), findSharedMount(specs)); obstacle != "" {
 		return obstacle
 	}
 
-	switch i := slices.IndexFunc(b.edges, isTooOld); {
-	case s.hasRoute() && len(b.edges) == 0:
+	if s.hasRoute() && len(b.edges) == 0 {
 		return "no node runs the edge, which would wake it: run 'shoal edge enable'"
-	case s.hasRoute() && i >= 0:
-		return "the edge on " + b.edges[i].Description.Hostname + " is too old to wake it: upgrade that node"
-	case !b.snap.ManagersSupport(cluster.Level7):
-		return "a manager is too old to wake it: upgrade all managers"
-	}
-
-	for _, svc := range s.sleepers {
-		for t := range b.snap.TasksByService(svc.ID) {
-			if n, ok := b.snap.Node(t.NodeID); ok && t.WantsToRun() && isTooOld(n) {
-				return "node " + n.Description.Hostname + " is too old to tell whether it is idle: upgrade that node"
-			}
-		}
 	}
 	return ""
 }

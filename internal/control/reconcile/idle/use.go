@@ -29,7 +29,7 @@ func listEdges(snap *store.Snapshot) (nodes []*cluster.Node) {
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		if settings.Spec.RunsOn(n) && n.Status.State != swarm.NodeStateDown {
+		if settings.Spec.Selects(n) && n.Status.State != swarm.NodeStateDown {
 			nodes = append(nodes, n)
 		}
 	}
@@ -178,7 +178,7 @@ func (b *planBuilder) isUsedDuringBackup(s stack) bool {
 }
 
 // hasOpenSession reports whether a sleep would cut off an exec, a copy or a port forward. One that has just ended does
-// not count, because scripts run "exec" and then "stack sleep". A node of 0.6.0 reports all sessions like ended ones.
+// not count, because scripts run "exec" and then "stack sleep".
 func (b *planBuilder) hasOpenSession(s stack) bool {
 	isOpen := func(w sleep.Work) bool { return w.HasSession && w.IdleFor == 0 }
 	return slices.ContainsFunc(s.sleepers, func(svc *cluster.Service) bool { return b.hasWork(svc, isOpen) })

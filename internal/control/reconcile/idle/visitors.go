@@ -18,14 +18,9 @@ import (
 // dependency, but a worker that crashes must not close the site. It leaves a request a third of its patience.
 const maxWaitForOthers = 20 * time.Second
 
-// mayInstructEdge reports whether the service has visitors, and all managers keep the hints about them.
-func (b *planBuilder) mayInstructEdge(svc *cluster.Service) bool {
-	return svc.WantsEdge() && b.snap.ManagersSupport(cluster.Level8)
-}
-
 // instructEdge updates the hints for the visitors of a waking service, whose state the caller may edit.
 func (b *planBuilder) instructEdge(s stack, svc *cluster.Service) {
-	if !b.mayInstructEdge(svc) {
+	if !svc.WantsEdge() {
 		return
 	}
 
@@ -71,7 +66,7 @@ func (b *planBuilder) hasReadyTask(svc *cluster.Service) bool {
 // allowForStops lets the service's visitors wait for the tasks that must stop before their successors can start. The
 // time never shrinks during a wake, since each change restarts the wait at the edge.
 func (b *planBuilder) allowForStops(svc *cluster.Service) {
-	if !b.mayInstructEdge(svc) {
+	if !svc.WantsEdge() {
 		return
 	}
 

@@ -20,7 +20,6 @@ import (
 // newCurrentHarness has the stack "shop" on a node of the present version. edit changes the spec of its web.
 func newCurrentHarness(t *testing.T, edit func(*swarm.ServiceSpec)) *harness {
 	h := newHarness(t, "shop")
-	plantest.Change(h.Swarm, "n1", func(n *cluster.Node) { n.Level = cluster.Level8 })
 	if edit != nil {
 		plantest.Change(h.Swarm, "shop_web", func(s *cluster.Service) { edit(&s.Spec) })
 		h.run(0)
@@ -132,7 +131,7 @@ func TestVisitorsWaitLongerThroughAStop(t *testing.T) {
 func TestTheEdgeLearnsOfADependencyOnALostNode(t *testing.T) {
 	h := newCurrentHarness(t, nil)
 	h.run(time.Minute)
-	h.Node("n2", func(n *cluster.Node) { n.Level, n.Status.State = cluster.Level8, swarm.NodeStateDown })
+	h.Node("n2", func(n *cluster.Node) { n.Level, n.Status.State = cluster.Level, swarm.NodeStateDown })
 
 	h.isAwaited["shop"] = true
 	h.planOnly(0)

@@ -31,7 +31,7 @@ func newWorld(t testing.TB, nodes string) world {
 	w := world{plantest.New(t)}
 	for id := range strings.FieldsSeq(nodes) {
 		w.Node(id, func(n *cluster.Node) {
-			n.Level = cluster.Level4
+			n.Level = cluster.Level
 			if id[0] == 'm' {
 				n.Spec.Role = swarm.NodeRoleManager
 			}
@@ -113,9 +113,8 @@ func TestKeepers(t *testing.T) {
 				})
 			}
 		}, "a b m1"},
-		{"none that is full, old, down or a drained worker", "a b c d e m1", func(w world) {
+		{"none that is full, down or a drained worker", "a b d e m1", func(w world) {
 			w.changeNode("b", func(n *cluster.Node) { n.DiskFull = 95 })
-			w.changeNode("c", func(n *cluster.Node) { n.Level = cluster.Level3 })
 			w.takeDown(0, "d")
 			w.changeNode("e", drain)
 			w.changeNode("m1", drain)
@@ -200,11 +199,11 @@ func TestWhyAnImageLacksCopies(t *testing.T) {
 
 	w.fail("b")
 	want("has 1 of 3 copies: host-b cannot fetch it: no space left; stalled: false")
-	w.changeNode("c", func(n *cluster.Node) { n.Level = cluster.Level3 })
-	want("has 1 of 2 copies: host-b cannot fetch it: no space left; host-c needs a newer version of Shoal; " +
+	w.changeNode("c", func(n *cluster.Node) { n.DiskFull = 95 })
+	want("has 1 of 2 copies: host-b cannot fetch it: no space left; host-c has a full disk; " +
 		"stalled: true")
 	w.changeNode("b", func(n *cluster.Node) { n.DiskFull = 95 })
-	want("has only one copy: host-b has a full disk; host-c needs a newer version of Shoal; stalled: true")
+	want("has only one copy: host-b has a full disk; host-c has a full disk; stalled: true")
 
 	w.fetchOn("b")
 	want(": ; stalled: true")

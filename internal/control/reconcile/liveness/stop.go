@@ -33,7 +33,7 @@ func currentStop(snap *store.Snapshot, n *cluster.Node, env reconcile.Env) (stop
 
 	// An announcement from long before this term may have been followed by heartbeats that only others have seen.
 	isCurrent := at.After(env.Observed.LeaderSince().Add(-timeout))
-	return cluster.NodeStop{At: at}, isCurrent && snap.ManagersSupport(cluster.Level4)
+	return cluster.NodeStop{At: at}, isCurrent
 }
 
 // planStop plans the status of a node whose daemon has stopped.

@@ -101,13 +101,6 @@ func TestAStoppedDaemonIsWaitedFor(t *testing.T) {
 	}
 }
 
-func TestAStopMeansNothingBesideAnOlderManager(t *testing.T) {
-	s := newStoppedSwarm(t)
-	s.Node("old", func(n *cluster.Node) { n.Spec.Role, n.Level = swarm.NodeRoleManager, cluster.Level3 })
-	s.expectAfter(0, swarm.NodeStateReady)
-	s.expectAfter(6*time.Second, swarm.NodeStateDown)
-}
-
 func taskWithVolumes(id string, names ...string) *cluster.Task {
 	t := &cluster.Task{}
 	t.ID, t.NodeID = id, "n1"

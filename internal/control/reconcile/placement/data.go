@@ -108,11 +108,12 @@ func (pl *placer) candidatesForData(data homes.Verdict) []*candidate {
 // record knows: in an anonymous volume, or in a slot volume that no spec names. A replica that falls asleep stays too,
 // since that node has its image. The task does not wait for that node.
 func (pl *placer) preferLastNode(t *cluster.Task, allowed []*candidate) []*candidate {
-	behavior := cluster.BehaviorOf(t.Labels)
-	adopts := behavior.KeepsAnonymousVolumes && len(cluster.SlotVolumePaths(t.ServiceName, &t.Spec)) > 0
-	mayHaveData := adopts || (behavior.KeepsAnonymousVolumes && t.KeepsData && !behavior.FindsImageVolumes)
-
+	adopts := cluster.IsComposeMode(t.Labels) && len(cluster.SlotVolumePaths(t.ServiceName, &t.Spec)) > 0
 	svc, exists := store.Get[*cluster.Service](pl.nodes.snap, t.ServiceID)
+
+	// A spec of 0.3 names no image's VOLUME, and does not tie its task to the node of a host folder.
+	hadEarlierRules := exists && svc.PreviousSpec != nil && cluster.HasEarlierRules(svc.PreviousSpec.Labels)
+	mayHaveData := adopts || (t.KeepsData && (hadEarlierRules || cluster.HasEarlierRules(t.Labels)))
 	isAsleep := exists && intent.OfSleep(svc).IsAboutSleep()
 	if t.IsSide() || (!mayHaveData && !isAsleep) {
 		return allowed

@@ -24,7 +24,6 @@ var filterNames = [numFilters]string{
 	filterDisk:        "disk",
 	filterResources:   "resources",
 	filterAccess:      "privileges",
-	filterVersion:     "version",
 	filterGPUs:        "gpus",
 	filterPlugins:     "plugins",
 	filterEncryption:  "encryption",
@@ -180,8 +179,6 @@ func (pl *placer) rejectionDetail(cand *candidate, filter int) string {
 		return fmt.Sprintf("the disk was found %d%% full", cand.DiskFull)
 	case filterResources:
 		return strings.Join(pl.shortages(cand), "; ")
-	case filterVersion:
-		return pl.task.NodeFeature().Name + " needs a newer version of Shoal: upgrade the node"
 	case filterGPUs:
 		return "missing GPU: no CDI spec there has " + strings.Join(cand.MissingGPUs(pl.gpus), ", ")
 	case filterPlugins:

@@ -26,7 +26,6 @@ type requirements struct {
 	spread       []string // the labels of the spread preferences
 	encrypted    bool     // the task uses an encrypted network
 	denied       bool     // the swarm does not allow the task's privileges
-	level        int      // the feature level that the node must support
 }
 
 // field holds the nodes as all tasks with the same requirements see them during one plan.
@@ -82,10 +81,6 @@ func (set *nodeSet) requirementsOf(t *cluster.Task) requirements {
 		gpus:         cluster.GPUsOf(&t.Spec),
 		platforms:    set.snap.TaskPlatforms(&t.Spec),
 		denied:       accessDenied(set.snap, t),
-		level:        t.NodeFeature().Level,
-	}
-	if t.IsSide() {
-		r.level = max(r.level, cluster.Level4)
 	}
 
 	networks := cluster.SwarmNetworkIDs(&t.Spec)
@@ -160,8 +155,6 @@ func newField(nodes []nodeInfo, r requirements, seed uint64) *field {
 		switch {
 		case r.denied:
 			cand.blocked = filterAccess
-		case info.FeatureLevel() < r.level:
-			cand.blocked = filterVersion
 		case len(info.MissingGPUs(r.gpus)) > 0:
 			cand.blocked = filterGPUs
 		case len(missingPlugins(r.plugins, info.Node)) > 0:

@@ -11,9 +11,8 @@ import (
 )
 
 func TestTasksWaitForGPUsAndShareThem(t *testing.T) {
-	gpus := func(level int, names ...string) func(*cluster.Node) {
+	gpus := func(names ...string) func(*cluster.Node) {
 		return func(n *cluster.Node) {
-			n.Level = level
 			for _, name := range names {
 				gpu := swarm.PluginDescription{Type: cluster.PluginGPU, Name: "nvidia.com/gpu=" + name}
 				n.Description.Engine.Plugins = append(n.Description.Engine.Plugins, gpu)
@@ -25,16 +24,15 @@ func TestTasksWaitForGPUsAndShareThem(t *testing.T) {
 	}
 
 	s := plantest.New(t)
-	s.Node("few", gpus(cluster.Level4, "0", "all"))
-	s.Node("old", gpus(cluster.Level3, "0", "1"))
+	s.Node("few", gpus("0", "all"))
 	first, second := putTask(s, "web", twoGPUs), putTask(s, "web", twoGPUs)
 	s.Settle(placement.Planner{})
-	const want = "no suitable node (version of Shoal too old on 1 node; missing GPU on 1 node)"
+	const want = "no suitable node (missing GPU on 1 node)"
 	if got := plantest.Get[*cluster.Task](s, first.ID).Status.Err; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 
-	s.Node("fit", gpus(cluster.Level4, "0", "1"))
+	s.Node("fit", gpus("0", "1"))
 	s.Settle(placement.Planner{})
 	if a, b := nodeOf(s, first), nodeOf(s, second); a != "fit" || b != "fit" {
 		t.Errorf("the tasks are on %q and %q, want both on the node with two GPUs", a, b)

@@ -207,7 +207,6 @@ func sameRequirements(a, b *cluster.Task) bool {
 		slices.Equal(a.HostPorts, b.HostPorts) &&
 		(a.Access == nil) == (b.Access == nil) &&
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(requiredPlugins(x), requiredPlugins(y))) &&
-		(x.ContainerSpec == y.ContainerSpec && a.SpecVersion == b.SpecVersion || a.NodeFeature() == b.NodeFeature()) &&
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(cluster.GPUsOf(x), cluster.GPUsOf(y))) &&
 		swarmImageID(x) == swarmImageID(y) &&
 		(x.Placement == y.Placement || reflect.DeepEqual(x.Placement, y.Placement)) &&

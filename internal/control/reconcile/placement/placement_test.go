@@ -82,7 +82,7 @@ func TestFilters(t *testing.T) {
 		n.ID, n.DriverState.Options = "secret", map[string]string{"encrypted": ""}
 		s.Put(n)
 		s.Node("a", func(n *cluster.Node) { n.Encryption.Failure = "no /dev/net/tun" })
-		s.Node("b") // runs an older version
+		s.Node("b")
 	}
 	onSecret := func(t *cluster.Task) { t.Spec.Networks = []swarm.NetworkAttachmentConfig{{Target: "secret"}} }
 	tests := []struct {
@@ -109,12 +109,6 @@ func TestFilters(t *testing.T) {
 			s.Node("b", func(n *cluster.Node) { n.DiskFull = 95 })
 			s.Node("c", state("down", "active"))
 		}, reserve(100e9, 0), "", "no suitable node (disk nearly full on 2 nodes; 1 node not available for new tasks)"},
-		{"a setting that is too new", func(s *plantest.Swarm) {
-			s.Node("a", func(n *cluster.Node) { n.Level = cluster.Level3 })
-		}, func(t *cluster.Task) {
-			secret := &swarm.SecretReference{File: &swarm.SecretReferenceFileTarget{Name: "env:KEY"}}
-			t.Spec.ContainerSpec = &swarm.ContainerSpec{Secrets: []*swarm.SecretReference{secret}}
-		}, "", "no suitable node (version of Shoal too old on 1 node)"},
 		{"a driver that no node has", func(s *plantest.Swarm) { s.Node("a") }, func(t *cluster.Task) {
 			t.Spec.LogDriver = &swarm.Driver{Name: "fluentd"}
 		}, "", "no suitable node (missing plugin on 1 node)"},

@@ -19,7 +19,6 @@ const (
 	filterDisk
 	filterResources
 	filterAccess
-	filterVersion
 	filterGPUs
 	filterPlugins
 	filterEncryption
@@ -53,7 +52,6 @@ func filterMessage(filter, nodes int) string {
 	what := [...]string{
 		filterDisk:        "disk nearly full",
 		filterResources:   "insufficient resources",
-		filterVersion:     "version of Shoal too old",
 		filterGPUs:        "missing GPU",
 		filterPlugins:     "missing plugin",
 		filterEncryption:  "encrypted networks not possible",

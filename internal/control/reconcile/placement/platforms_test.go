@@ -10,16 +10,13 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
-func TestTheSwarmsImageNeedsItsPlatformAndANewNode(t *testing.T) {
+func TestTheSwarmsImageNeedsItsPlatform(t *testing.T) {
 	s := plantest.New(t)
 	arm := swarm.Platform{OS: "linux", Architecture: "arm64"}
 	s.Put(&cluster.Image{ID: "sha256:1", Parts: []cluster.ImagePart{{Platform: arm}}})
-	for id, arch := range map[string]string{"amd": "x86_64", "arm": "aarch64", "old": "aarch64"} {
+	for id, arch := range map[string]string{"amd": "x86_64", "arm": "aarch64"} {
 		s.Node(id, func(n *cluster.Node) {
 			n.Description.Platform = swarm.Platform{OS: "linux", Architecture: arch}
-			if id != "old" {
-				n.Level = cluster.Level4
-			}
 		})
 	}
 

@@ -16,7 +16,7 @@ const sameImageWeight = 1 << 32
 // countSameImage returns the task counts of the stack's other replicated services that have the task's image.
 func (set *nodeSet) countSameImage(t *cluster.Task, now time.Time) (counts []*serviceCounts) {
 	stack := t.Labels[cluster.LabelStack]
-	if stack == "" || !cluster.BehaviorOf(t.Labels).SpreadsSameImage || t.Spec.ContainerSpec == nil {
+	if stack == "" || !cluster.IsComposeMode(t.Labels) || t.Spec.ContainerSpec == nil {
 		return nil
 	}
 

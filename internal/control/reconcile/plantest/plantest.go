@@ -108,7 +108,7 @@ func (s *Swarm) Put(objects ...cluster.Object) {
 // Node creates a ready worker node.
 func (s *Swarm) Node(id string, change ...func(*cluster.Node)) *cluster.Node {
 	s.Helper()
-	n := &cluster.Node{}
+	n := &cluster.Node{Level: cluster.Level}
 	n.ID = id
 	n.Description.Hostname = "host-" + id
 	n.Spec.Availability, n.Spec.Role = swarm.NodeAvailabilityActive, swarm.NodeRoleWorker

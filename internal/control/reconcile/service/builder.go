@@ -125,19 +125,19 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 		t.JobIteration = &swarm.Version{Index: job.JobIteration.Index}
 	}
 
-	behavior := cluster.BehaviorOf(t.Labels)
-	if behavior.KeepsAnonymousVolumes && b.snap.ManagersSupport(cluster.Level5) {
+	isCompose := cluster.IsComposeMode(t.Labels)
+	if isCompose {
 		t.KeepsData = cluster.WantsSlotVolumes(&svc.Spec) && !mayOverlap(&svc.Spec)
-		t.IsPatient = behavior.IsPatientAtStart && !isOnProbation(svc)
+		t.IsPatient = !isOnProbation(svc)
 	}
 
 	if svc.JobStatus == nil {
-		if behavior.WaitsForPorts || cluster.MaySleep(&svc.Spec) {
+		if isCompose || cluster.MaySleep(&svc.Spec) {
 			t.AwaitedPorts = b.findAwaitedPorts(svc)
 			t.Expectation = cluster.ExpectPorts(b.findExpectedPorts(svc, t.AwaitedPorts))
 		}
-		t.IsSpared = behavior.HasReadyTimeout && mayBeMigrating(b.snap.StackOf(svc), svc)
-		t.TakesVIP = behavior.KeepsAddress && b.takesVIP(svc, t)
+		t.IsSpared = isCompose && mayBeMigrating(b.snap.StackOf(svc), svc)
+		t.TakesVIP = isCompose && b.takesVIP(svc, t)
 	}
 
 	t.Status = swarm.TaskStatus{State: swarm.TaskStateNew, Message: "created", Timestamp: b.env.Now}

@@ -27,7 +27,7 @@ func (b *planBuilder) trackGap() {
 	stopGroup, staysReady := b.findLastStop()
 	isWanted := intent.Order(b.snap, b.stored).Effects().Visitors != intent.VisitorsFail && !b.isAsleep()
 	next := cluster.NewGap(&b.stored.Spec, b.env.Now)
-	if !isWanted || staysReady || !next.IsOpen() || !b.snap.ManagersSupport(cluster.Level7) {
+	if !isWanted || staysReady || !next.IsOpen() {
 		b.closeGap()
 		return
 	}

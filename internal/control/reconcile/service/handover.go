@@ -20,10 +20,6 @@ import (
 //
 // If the rollout fails or is superseded before the second step, the slot returns to the old task.
 
-// canPrepareSuccessors reports whether every manager knows these steps. An older leader would start a probe, or a
-// successor in room that is still in use. Agents of every version can take part.
-func (b *planBuilder) canPrepareSuccessors() bool { return b.snap.ManagersSupport(cluster.Level6) }
-
 // mayRunBeside reports whether a new task may start while the old task of its slot runs.
 func (b *planBuilder) mayRunBeside(t, old *cluster.Task) bool {
 	return (old.Moving || b.startsFirst()) && !b.excludes(t, old)
@@ -71,7 +67,7 @@ func (b *planBuilder) returnsToStandIn(s *slot, standIn *cluster.Task) bool {
 		return true
 	case cur.Predecessor != "", waitsForVolume(cur) && !standIn.Moving:
 		return !b.isRolling()
-	case cur.Ended() && b.isPaused() && cluster.BehaviorOf(b.svc.Spec.Labels).KeepsOldTaskWhenPaused:
+	case cur.Ended() && b.isPaused() && cluster.IsComposeMode(b.svc.Spec.Labels):
 		return true // a further attempt might run just long enough to displace the stand-in
 	default:
 		return !b.mayRunBeside(cur, standIn) // the order has changed since

@@ -234,15 +234,3 @@ func TestAllNodesPullAtOnceAfterAFailedUpdate(t *testing.T) {
 		}
 	})
 }
-
-func TestWithAnOlderManagerTheOldTaskStopsAtOnce(t *testing.T) {
-	r := newRollout(t, 1, swarm.UpdateConfig{})
-	r.Node("old", func(n *cluster.Node) {
-		n.Spec.Role, n.ManagerStatus, n.Level = swarm.NodeRoleManager, &swarm.ManagerStatus{}, cluster.Level5
-	})
-
-	r.setImage("hello:2")
-	if wanted := r.wantedTasks(); len(wanted) != 1 || wanted[0].Predecessor != "" {
-		t.Errorf("got %q, want only a new task without a predecessor", describeTasks(r.Swarm, "web"))
-	}
-}

@@ -25,7 +25,7 @@ const (
 func (b *planBuilder) inheritIdentity(t *cluster.Task) {
 	keepsIdentity := cluster.KeepsIdentity(&b.svc.Spec)
 	mayInherit := keepsIdentity || cluster.KeepsFiles(&b.svc.Spec) || cluster.MaySleep(&b.svc.Spec)
-	if !mayInherit || !b.snap.ManagersSupport(cluster.Level6) {
+	if !mayInherit {
 		return
 	}
 	if keepsIdentity {
@@ -58,7 +58,7 @@ func (b *planBuilder) resumeFrom(t, previous *cluster.Task) {
 	t.Files = previous.Files
 	t.Files.From = findOwnerOfFiles(previous)
 	t.Files.Failures = b.filesAfter(previous).Failures
-	t.Resumes = t.Files.From != "" && b.snap.ManagersSupport(cluster.Level8)
+	t.Resumes = t.Files.From != ""
 	t.Hostname = cmp.Or(defaultHostnameOf(previous), t.Hostname)
 }
 

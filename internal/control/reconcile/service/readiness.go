@@ -47,7 +47,7 @@ func (b *planBuilder) findAwaitedPorts(svc *cluster.Service) []uint16 {
 // findExpectedPorts returns the [cluster.Task.ExpectedPorts] for a new task of svc that has the given AwaitedPorts.
 func (b *planBuilder) findExpectedPorts(svc *cluster.Service, awaited []uint16) []uint16 {
 	// The program behind a lent namespace starts only once the lender is running.
-	if !cluster.WaitsForPorts(svc.Spec.Labels) || !b.snap.ManagersSupport(cluster.Level7) || b.lendsNamespace() {
+	if !cluster.WaitsForPorts(svc.Spec.Labels) || b.lendsNamespace() {
 		return nil
 	}
 

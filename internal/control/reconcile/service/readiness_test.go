@@ -14,26 +14,22 @@ import (
 
 func TestAnUpdateAwaitsThePortsThatHadAListener(t *testing.T) {
 	for _, tc := range []struct {
-		name, behavior string
-		change         func(*swarm.ServiceSpec)
-		awaited        []uint16
-		isSpared       bool
+		name, mode string
+		change     func(*swarm.ServiceSpec)
+		awaited    []uint16
+		isSpared   bool
 	}{
-		{"image", "0.5", func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "b" }, []uint16{80}, true},
-		{"user", "0.5", func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.User = "b" }, []uint16{80}, false},
-		{"replicas", "0.5", func(s *swarm.ServiceSpec) { *s.Mode.Replicated.Replicas = 2 }, nil, false},
-		{"older stack", "", func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "b" }, nil, false},
+		{"image", "compose", func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "b" }, []uint16{80}, true},
+		{"user", "compose", func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.User = "b" }, []uint16{80}, false},
+		{"replicas", "compose", func(s *swarm.ServiceSpec) { *s.Mode.Replicated.Replicas = 2 }, nil, false},
+		{"the mode swarm", "", func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Image = "b" }, nil, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := plantest.New(t)
 			s.Node("n1")
 			s.Service("web", 1, func(v *cluster.Service) {
 				v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}, {TargetPort: 22}}}
-				v.Spec.Labels = map[string]string{
-					cluster.LabelReading:     "compose",
-					cluster.LabelCorrections: cluster.Corrections,
-					cluster.LabelBehavior:    tc.behavior,
-				}
+				v.Spec.Labels = map[string]string{cluster.LabelReading: tc.mode}
 			})
 			s.Settle(service.Planner{})
 			runOnNodes(s, "web", "n1")

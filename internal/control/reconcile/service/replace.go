@@ -273,7 +273,7 @@ func (b *planBuilder) restartTask(s *slot) {
 func (b *planBuilder) evictTask(s *slot, reason string) {
 	cur := s.current
 	// In Compose, restart: "no" is about the end of the program or its machine, and servers have it too.
-	mayMove := cluster.BehaviorOf(cur.Labels).MovesWithoutRestart && cur.JobIteration == nil
+	mayMove := cluster.IsComposeMode(cur.Labels) && cur.JobIteration == nil
 	isMoved := mayMove && !cur.Ended() && b.isOnReadyNode(cur)
 	isAwaited := b.isRolling() && b.findStandIn(s) != nil
 	isRestarted := cur.Status.Message == cluster.MessageRestarted

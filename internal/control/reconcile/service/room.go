@@ -59,10 +59,6 @@ func (b *planBuilder) makeRoom(active []*slot) {
 func (b *planBuilder) fallBackToStopFirst(s *slot, old *cluster.Task, reason string) {
 	why := s.String() + " has no room for two tasks"
 	b.noteStopFirst(reason)
-	if !b.canPrepareSuccessors() {
-		b.addGroup(why, desiredStateChange(old, swarm.TaskStateShutdown))
-		return
-	}
 
 	t := b.newTask(s.slotID)
 	t.Attempt = s.current.Attempt

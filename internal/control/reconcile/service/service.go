@@ -195,7 +195,7 @@ func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
 	isUnplaced := cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned)
 	refused := isUnplaced && old.Status.Err != t.Status.Err                   // see makeRoom
 	prepared := t.Predecessor != "" && t.Status.State == swarm.TaskStateReady // see handOver
-	runsUnderID := old.RunningAt != t.RunningAt && t.Hostname == "" && cluster.BehaviorOf(t.Labels).KeepsHostname
+	runsUnderID := old.RunningAt != t.RunningAt && t.Hostname == "" && cluster.IsComposeMode(t.Labels)
 	return old.DesiredState != t.DesiredState ||
 		runsUnderID || // see recordHostnames
 		old.Moving != t.Moving ||

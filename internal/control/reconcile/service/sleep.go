@@ -89,9 +89,6 @@ func (b *planBuilder) renewSleepingTask(s *slot) bool {
 	if last == nil || last.Status.State != swarm.TaskStateShutdown || !last.MatchesService(b.svc) {
 		return false
 	}
-	if cur.Files.From == last.ID && !b.snap.ManagersSupport(cluster.Level8) { // a new task would be no better
-		return false
-	}
 
 	t := b.newTask(s.slotID)
 	t.Attempt = cur.Attempt

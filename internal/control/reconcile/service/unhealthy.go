@@ -12,7 +12,7 @@ import (
 // isOwedReplacement reports whether t was stopped for its health check, and is replaced whatever its restart policy.
 // A service that has never been healthy gets no such replacement. It may be a seed with the check of a server's image.
 func (b *planBuilder) isOwedReplacement(s *slot, t *cluster.Task) bool {
-	if !t.WasStoppedAsUnhealthy() || !cluster.BehaviorOf(t.Labels).ReplacesUnhealthyTasks || t.JobIteration != nil {
+	if !t.WasStoppedAsUnhealthy() || !cluster.IsComposeMode(t.Labels) || t.JobIteration != nil {
 		return false
 	}
 

@@ -187,7 +187,7 @@ func (b *planBuilder) hasFailed(t *cluster.Task) bool {
 		return true
 	case swarm.TaskStateComplete:
 		hasClients := b.svc.WantsEdge() || len(cluster.PortsOf(&b.svc.Spec)) > 0
-		mustServe := hasClients && cluster.BehaviorOf(b.svc.Spec.Labels).WaitsForPorts
+		mustServe := hasClients && cluster.IsComposeMode(b.svc.Spec.Labels)
 		return mustServe || restartCondition(t) == swarm.RestartPolicyConditionAny
 	}
 
@@ -345,7 +345,7 @@ func (b *planBuilder) updateSlot(s *slot) {
 		return
 	}
 
-	if b.isServing(cur) && b.canPrepareSuccessors() {
+	if b.isServing(cur) {
 		b.makeSuccessor(t, cur)
 		b.addGroup(s.String()+" is being updated (stop-first)", store.Create(t), b.claimChange(s, t))
 		return

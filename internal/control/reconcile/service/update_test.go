@@ -25,7 +25,7 @@ type rollout struct {
 func newRollout(t testing.TB, replicas uint64, c swarm.UpdateConfig, change ...func(*cluster.Service)) *rollout {
 	r := &rollout{plantest.New(t)}
 	for _, n := range []string{"n1", "n2", "n3"} {
-		r.Node(n, func(n *cluster.Node) { n.Level = cluster.Level })
+		r.Node(n)
 	}
 
 	r.Service("web", replicas, func(v *cluster.Service) {

@@ -16,11 +16,6 @@ func (b *planBuilder) takesVIP(svc *cluster.Service, t *cluster.Task) bool {
 		return false
 	}
 
-	// Every manager derives the networks of its own nodes, and an older one might route to the wrong task.
-	if !b.snap.HasLevel(cluster.Level6) {
-		return false
-	}
-
 	stopsFirst := cluster.UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst &&
 		cluster.RollbackOrderOf(spec) == swarm.UpdateOrderStopFirst
 	return stopsFirst || len(homes.Contested(b.snap, svc, t, t)) > 0

@@ -37,7 +37,7 @@ func newDataRollout(t testing.TB, replicas uint64, change ...func(*cluster.Servi
 	follow := func(v *cluster.Service) { v.DefaultData = cluster.DataFollow }
 	config := swarm.UpdateConfig{Parallelism: 1, Order: swarm.UpdateOrderStartFirst}
 	r := newRollout(t, replicas, config, append(change, follow)...)
-	r.Put(&cluster.Swarm{Level: cluster.Level3})
+	r.Put(&cluster.Swarm{Level: cluster.Level})
 	return r
 }
 

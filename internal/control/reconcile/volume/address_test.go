@@ -20,14 +20,12 @@ const overlayID = "overlay"
 // composed puts a service into a stack that has the behavior changes of 0.5.
 func composed(s *cluster.Service) {
 	s.Spec.Labels = map[string]string{
-		cluster.LabelStack:       "shop",
-		cluster.LabelReading:     "compose",
-		cluster.LabelCorrections: cluster.Corrections,
-		cluster.LabelBehavior:    cluster.BehaviorVersion,
+		cluster.LabelStack:   "shop",
+		cluster.LabelReading: "compose",
 	}
 }
 
-func oldBehavior(s *cluster.Service) { delete(s.Spec.Labels, cluster.LabelBehavior) }
+func inSwarmMode(s *cluster.Service) { delete(s.Spec.Labels, cluster.LabelReading) }
 
 func onOverlay(s *cluster.Service) {
 	s.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: overlayID}}
@@ -37,7 +35,7 @@ func startFirst(s *cluster.Service) {
 	s.Spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 }
 
-// newNetworkedDatabase is newDatabase on a dual-stack overlay network. The workers are of an older release.
+// newNetworkedDatabase is newDatabase on a dual-stack overlay network.
 func newNetworkedDatabase(t testing.TB, options ...option) fixture {
 	f := fixture{plantest.New(t)}
 	n := &cluster.Network{}
@@ -45,7 +43,7 @@ func newNetworkedDatabase(t testing.TB, options ...option) fixture {
 	n.IPAMOptions = &swarm.IPAMOptions{Configs: []swarm.IPAMConfig{
 		{Subnet: plantest.Subnet("10.1.0.0/16")}, {Subnet: plantest.Subnet("fd00::/64")},
 	}}
-	f.Put(&cluster.Swarm{Level: cluster.Level6}, n)
+	f.Put(&cluster.Swarm{Level: cluster.Level}, n)
 
 	f.join("a")
 	f.deploy("db", 1, append([]option{composed, onOverlay, mounts("data")}, options...)...)
@@ -117,7 +115,7 @@ func TestWhichReplicasKeepTheirAddress(t *testing.T) {
 		"start-first with overlap":       {[]option{startFirst, overlap}, "balanced"},
 		"no volume":                      {[]option{mounts()}, "balanced"},
 		"two replicas":                   {[]option{replicas(2)}, "balanced"},
-		"the behavior of 0.4":            {[]option{oldBehavior}, "balanced"},
+		"the mode swarm":                 {[]option{inSwarmMode}, "balanced"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newNetworkedDatabase(t, tt.options...)
@@ -127,7 +125,7 @@ func TestWhichReplicasKeepTheirAddress(t *testing.T) {
 }
 
 func TestAnAddressOutlastsUpdatesMovesAndALostNode(t *testing.T) {
-	f := newNetworkedDatabase(t, oldBehavior)
+	f := newNetworkedDatabase(t, inSwarmMode)
 	addr := f.resolve("db")[0]
 	f.update("db", composed)
 	f.wantDestination(addr, "balanced")
@@ -197,7 +195,7 @@ func (f fixture) setTaskState(t *cluster.Task, state swarm.TaskState) {
 func TestOnlyOneTaskMayUseAnAddress(t *testing.T) {
 	edits := []option{
 		restart, startFirst, replicas(0), replicas(1), replicas(2), mounts(), mounts("data"), mounts("other"),
-		oldBehavior, composed,
+		inSwarmMode, composed,
 	}
 	states := []swarm.NodeState{swarm.NodeStateDown, swarm.NodeStateReady}
 

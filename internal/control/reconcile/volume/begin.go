@@ -167,7 +167,7 @@ func (b *planBuilder) begin(g *homes.Group, target string, source cluster.MoveSo
 		Source: source,
 		Since:  b.env.Now,
 
-		EndsLease: source == cluster.SourceCopy && b.snap.HasLevel(cluster.Level7),
+		EndsLease: source == cluster.SourceCopy,
 	})...)
 }
 
@@ -280,5 +280,5 @@ func (b *planBuilder) isRecoveryDue(v *cluster.Volume) bool {
 	if homes.IsUpFor(b.snap, v.Home, v.ID) { // it confirms that its tasks have stopped, so no lease has to run out
 		return b.hasPassed(due) && b.mayRetry(v)
 	}
-	return homes.EnforcesLease(b.snap, v) && b.hasPassed(due.Add(-leaseWait(v))) && b.mayRetry(v)
+	return v.IsLeased() && b.hasPassed(due.Add(-leaseWait(v))) && b.mayRetry(v)
 }

@@ -28,7 +28,7 @@ func TestWhoGetsTheVolumeOfAnotherStack(t *testing.T) {
 		"all replicas":         {replicas(2), []string{"a", "a"}},
 		"not a namesake":       {declaredInOtherStack, []string{"c"}},
 		"not if ruled out":     {constraint("node.id==b"), []string{"b"}},
-		"not an old behavior":  {oldBehavior, []string{"c"}},
+		"not an old behavior":  {inSwarmMode, []string{"c"}},
 		"not without affinity": {func(s *cluster.Service) { s.Spec.Labels[cluster.LabelData] = "any" }, []string{"c"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -74,7 +74,7 @@ func TestATaskBringsItsOwnVolumeToThatOfAnotherStack(t *testing.T) {
 
 func TestAWriterThatHadItsOwnNamesakeStartsEmpty(t *testing.T) {
 	f := newDatabase(t, composed)
-	f.deploy("other", 1, inOtherStack, mounts("data"), oldBehavior)
+	f.deploy("other", 1, inOtherStack, mounts("data"), inSwarmMode)
 	f.update("other", inOtherStack)
 	f.wantOn("other", "c")
 

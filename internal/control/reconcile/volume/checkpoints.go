@@ -105,12 +105,9 @@ func (b *planBuilder) findCarryProblem(v *cluster.Volume, c cluster.Checkpoint) 
 		limit = defaultCarryTime
 	}
 
-	target, _ := b.node(v.Moving.To)
 	switch result := v.Reports[v.Moving.To].Checkpoint(c.ID); {
 	case result.ID != "":
 		return result.Err, true
-	case target.FeatureLevel() < cluster.Level7 || !b.snap.ManagersSupport(cluster.Level7):
-		return "that needs a newer version of Shoal", true
 	case v.Moving.Step != cluster.StepCopying:
 		return "it was taken after the tasks were told to stop", true
 	}
@@ -160,8 +157,6 @@ func (b *planBuilder) handOverCheckpoints(v *cluster.Volume) {
 		cause := fmt.Sprintf("it could not move to %s with the volume: %.200s",
 			homes.Hostname(b.snap, v.Moving.To), problem)
 		homes.DeleteCheckpointEarly(b.snap, v, carried, cause)
-		if b.snap.ManagersSupport(cluster.Level7) {
-			v.Moving.LostCheckpoints++
-		}
+		v.Moving.LostCheckpoints++
 	}
 }

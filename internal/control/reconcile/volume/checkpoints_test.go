@@ -10,7 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
@@ -75,14 +74,6 @@ func TestCheckpointsOutlastAVolumeUpdate(t *testing.T) {
 	}
 }
 
-// raiseTo upgrades the swarm and its nodes.
-func (f fixture) raiseTo(level int) {
-	plantest.Change(f.Swarm, f.Store.Snapshot().Swarm().Key(), func(sw *cluster.Swarm) { sw.Level = level })
-	for n := range store.List[*cluster.Node](f.Store.Snapshot()) {
-		plantest.Change(f.Swarm, n.ID, func(n *cluster.Node) { n.Level = level })
-	}
-}
-
 func TestMoveTakesCheckpointsAlong(t *testing.T) {
 	for _, test := range []struct {
 		name, problem string
@@ -95,7 +86,6 @@ func TestMoveTakesCheckpointsAlong(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f := newDatabase(t)
-			f.raiseTo(cluster.Level7)
 			f.Put(&cluster.Config{Config: swarm.Config{ID: "1"}})
 
 			result := cluster.CheckpointReport{ID: "1:2", At: f.Now}
@@ -126,7 +116,6 @@ func TestMoveTakesCheckpointsAlong(t *testing.T) {
 
 func TestEarlyDeletionIsRememberedUntilTheExpiry(t *testing.T) {
 	f := newDatabase(t)
-	f.raiseTo(cluster.Level8)
 	f.Put(&cluster.Config{Config: swarm.Config{ID: "1"}})
 	f.Put(&cluster.Stack{ID: "shop"})
 

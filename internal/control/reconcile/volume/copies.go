@@ -116,16 +116,13 @@ func (b *planBuilder) rankAmong(
 	load map[string]int,
 ) (nodes []string, sound int) {
 	home, _ := b.node(g.Home())
-	if homes.CheckVersion(home) != nil {
-		return nil, 0
-	}
 
 	keys := map[string][]int{}
 	for n := range candidates {
 		waitedFor := n.IsStopped() && slices.Contains(g.Volumes[0].CopyOn, n.ID)
 		present := n.Status.State == swarm.NodeStateReady || waitedFor
 		usable := present && n.Spec.Availability != swarm.NodeAvailabilityDrain
-		if n == home || !usable || n.DiskFull > 0 || homes.CheckVersion(n) != nil {
+		if n == home || !usable || n.DiskFull > 0 {
 			continue
 		}
 

@@ -18,13 +18,13 @@ func TestRankingOnlyHoldersChoosesAsRankingAllNodes(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		rarely := func() bool { return rapid.IntRange(0, 7).Draw(r, "chance") == 7 }
 		w := plantest.New(t)
-		w.Node("home", func(n *cluster.Node) { n.Level = cluster.Level3 })
+		w.Node("home")
 
 		load := map[string]int{}
 		for _, id := range []string{"e", "d", "c", "b", "a"} {
 			load[id] = rapid.IntRange(0, 2).Draw(r, "load")
 			w.Node(id, func(n *cluster.Node) {
-				n.Level, n.DiskFull = cluster.Level3, 95*count(rarely())
+				n.Level, n.DiskFull = cluster.Level, 95*count(rarely())
 				if rarely() {
 					n.Status.State = swarm.NodeStateDown
 				}

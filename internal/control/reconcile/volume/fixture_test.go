@@ -29,7 +29,7 @@ type option = func(*cluster.Service)
 
 func newFixture(t testing.TB, nodes ...string) fixture {
 	f := fixture{plantest.New(t)}
-	f.Put(&cluster.Swarm{Level: cluster.Level3})
+	f.Put(&cluster.Swarm{Level: cluster.Level})
 	f.join(nodes...)
 	return f
 }
@@ -45,7 +45,7 @@ func newDatabase(t *testing.T, options ...option) fixture {
 func (f fixture) join(nodes ...string) {
 	for _, id := range nodes {
 		f.Node(id, func(n *cluster.Node) {
-			n.Level, n.Description.Hostname, n.Status.Addr = cluster.Level3, id, "192.0.2.1"
+			n.Level, n.Description.Hostname, n.Status.Addr = cluster.Level, id, "192.0.2.1"
 		})
 	}
 	f.run()

@@ -23,7 +23,7 @@ func (f fixture) removeNode(id string) {
 
 // rejoin adds the node ID2 with the hostname ID.
 func (f fixture) rejoin(id string) {
-	f.Node(id+"2", func(n *cluster.Node) { n.Level, n.Description.Hostname = cluster.Level3, id })
+	f.Node(id+"2", func(n *cluster.Node) { n.Level, n.Description.Hostname = cluster.Level, id })
 	f.run()
 }
 

@@ -279,9 +279,7 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 			v.FormerBackup = v.BackupState()
 		}
 
-		if b.snap.ManagersSupport(cluster.Level8) {
-			v.OutdatedBackup = v.OutdatedBackupAfterMove()
-		}
+		v.OutdatedBackup = v.OutdatedBackupAfterMove()
 
 		b.noteEarlierData(v)
 		b.handOverCheckpoints(v)
@@ -304,10 +302,6 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 
 // noteEarlierData records which migrations the data has seen that a restore or a recovery gives a volume.
 func (b *planBuilder) noteEarlierData(v *cluster.Volume) {
-	if !b.snap.ManagersSupport(cluster.Level6) {
-		return
-	}
-
 	switch v.Moving.Source {
 	case cluster.SourceBackup:
 		v.NoteRestore(v.Moving.Backup.Mark, b.env.Now)

@@ -142,10 +142,7 @@ func TestACopyLeavesAFailingDisk(t *testing.T) {
 func TestADrainWithoutATarget(t *testing.T) {
 	f := newDatabase(t)
 	f.deploy("search", 3, mounts("index"))
-	plantest.Change(f.Swarm, "a", func(n *cluster.Node) { n.Level = cluster.Level2 })
 	f.setAvailability("a", swarm.NodeAvailabilityDrain)
-	f.wantWaiting("db", 1, "cannot move: a needs a newer version of Shoal")
-
 	f.setAvailability("b", swarm.NodeAvailabilityDrain) // c has an index of its own
 	f.wantOn("search", "c", "c", "c")
 }
@@ -276,7 +273,6 @@ func TestRecoveryWaitsForTheLease(t *testing.T) {
 func TestShortLeaseCountsOnceTheHomeHasConfirmedIt(t *testing.T) {
 	for confirmed, want := range map[time.Duration]string{10 * time.Second: "b", 0: "a"} {
 		f := newDatabase(t, protected("1", "10s"))
-		f.raiseTo(cluster.Level7)
 		f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
 		f.report(f.volume(), "a", cluster.VolumeReport{Lease: f.volume().Lease, ShortLease: confirmed})
 
@@ -403,16 +399,6 @@ func TestALeaseWithoutARecoveryIsAProblem(t *testing.T) {
 			t.Errorf("%+v, want %q", got, want)
 		}
 	}
-}
-
-func TestNoRecoveryFromADowngradedHome(t *testing.T) {
-	f := newDatabase(t, protected("1", "10m"))
-	f.report(f.volume(), "b", cluster.VolumeReport{CopyEpoch: 1, CopiedAt: f.Now})
-	f.report(f.volume(), "a", cluster.VolumeReport{Lease: f.volume().Lease})
-	plantest.Change(f.Swarm, "a", func(n *cluster.Node) { n.Level = cluster.Level2 })
-	f.setState("a", swarm.NodeStateDown)
-	f.wait(10 * time.Minute)
-	f.wantWaiting("db", 1, "shoal volume recover data")
 }
 
 func TestARemovedNodeLosesItsCopyDuringAMove(t *testing.T) {

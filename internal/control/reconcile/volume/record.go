@@ -36,7 +36,7 @@ func (b *planBuilder) recordHomes() {
 func (b *planBuilder) noteEmptyStart(v *cluster.Volume) {
 	_, name := v.Subject()
 	stack := b.stack(name)
-	if stack == nil || !b.snap.ManagersSupport(cluster.Level6) || !b.replacesForgottenData(v, stack) {
+	if stack == nil || !b.replacesForgottenData(v, stack) {
 		return
 	}
 

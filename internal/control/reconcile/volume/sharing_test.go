@@ -53,15 +53,15 @@ func TestWhichReplicasShareAVolume(t *testing.T) {
 		nodes  int
 		said   string
 	}{
-		"by default":          {restart, 1, "its replicas share volume up, so they all run on one node"},
-		"beside their own":    {mounts("up", "own{{.Task.Slot}}"), 1, "the replicas of web all write to volume up,"},
-		"a limit per node":    {placed(swarm.Placement{MaxReplicas: 1}), 3, "own data in volume up, because"},
-		"a preference":        {placed(swarm.Placement{Preferences: byZone}), 3, "has placement preferences"},
-		"a host port":         {hostPort, 3, "port in host mode"},
-		"no affinity":         {anyData, 3, "no volume affinity"},
-		"a name for each":     {mounts("up{{.Task.Slot}}"), 3, "each replica has its own data in /up"},
-		"no volume":           {mounts(), 3, ""},
-		"the behavior of 0.4": {oldBehavior, 3, "different data in volume up on a, b, c"},
+		"by default":        {restart, 1, "its replicas share volume up, so they all run on one node"},
+		"beside their own":  {mounts("up", "own{{.Task.Slot}}"), 1, "the replicas of web all write to volume up,"},
+		"a limit per node":  {placed(swarm.Placement{MaxReplicas: 1}), 3, "own data in volume up, because"},
+		"a preference":      {placed(swarm.Placement{Preferences: byZone}), 3, "has placement preferences"},
+		"a host port":       {hostPort, 3, "port in host mode"},
+		"no affinity":       {anyData, 3, "no volume affinity"},
+		"a name for each":   {mounts("up{{.Task.Slot}}"), 3, "each replica has its own data in /up"},
+		"no volume":         {mounts(), 3, ""},
+		"in the mode swarm": {inSwarmMode, 3, "different data in volume up on a, b, c"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, "a", "b", "c")
@@ -97,7 +97,7 @@ func TestUsersOfOneVolumeMoveAndWaitTogether(t *testing.T) {
 
 func TestASplitVolumeStaysSplit(t *testing.T) {
 	f := newFixture(t, "a", "b")
-	f.deploy("db", 2, composed, oldBehavior, mounts("data"))
+	f.deploy("db", 2, composed, inSwarmMode, mounts("data"))
 	before := f.places("db")
 	f.join("c")
 
@@ -109,7 +109,7 @@ func TestASplitVolumeStaysSplit(t *testing.T) {
 
 func TestAMemberThatLosesItsVolumeDoesNotJoinTheOther(t *testing.T) {
 	f := newFixture(t, "a", "b")
-	f.deploy("db", 2, composed, oldBehavior, mounts("data"), protected("1", ""))
+	f.deploy("db", 2, composed, inSwarmMode, mounts("data"), protected("1", ""))
 	f.join("c")
 	f.update("db", composed)
 

@@ -51,7 +51,7 @@ func (b *planBuilder) replacesUnconnectedWrites(m *move, v *cluster.Volume) bool
 // describeSetAside returns the record of the data that a move is about to replace. It is zero for a planned move.
 func (b *planBuilder) describeSetAside(m *move, v *cluster.Volume) (data cluster.SetAsideData) {
 	switch {
-	case m.Source == cluster.SourceHome, !b.snap.ManagersSupport(cluster.Level8):
+	case m.Source == cluster.SourceHome:
 		return data
 	case m.Stack != "":
 		data.Cause = cluster.SetAsideByRestore

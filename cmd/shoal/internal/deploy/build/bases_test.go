@@ -35,7 +35,7 @@ func TestFromAnotherService(t *testing.T) {
 }
 
 func TestAChangedContextBuilds(t *testing.T) {
-	s := newFakeSwarm(t, "old a", map[string]string{
+	s := newFakeSwarm(t, "a", map[string]string{
 		"compose.yaml": "services: {web: {build: {additional_contexts: [lib=./lib, i=docker-image://other.example/i]}}}",
 		"lib/f":        "1",
 	})
@@ -51,13 +51,12 @@ func TestAChangedContextBuilds(t *testing.T) {
 
 func TestRefusedContexts(t *testing.T) {
 	for value, want := range map[string]string{
-		"service:web":      "the builds need each other: web -> web",
-		"service:db":       "service db is not built",
-		"./none":           "none is not a folder",
-		"docker-image://x": "needs a newer version of Shoal on old",
+		"service:web": "the builds need each other: web -> web",
+		"service:db":  "service db is not built",
+		"./none":      "none is not a folder",
 	} {
 		file := "services: {db: {image: x}, web: {build: {additional_contexts: {a: '" + value + "'}}}}"
-		s := newFakeSwarm(t, "old", map[string]string{"compose.yaml": file})
+		s := newFakeSwarm(t, "a", map[string]string{"compose.yaml": file})
 		if builders, printed := s.deploy(t); builders != "" || !strings.Contains(printed, want) {
 			t.Errorf("%s: got builds on %q and %s, want %s", value, builders, printed, want)
 		}

@@ -304,13 +304,7 @@ func (p *Plan) chooseBuilders(j *Job) error {
 			return errorAt(j.platforms[platform], j.section, "%v", err)
 		}
 
-		j.builders[platform] = slices.DeleteFunc(slices.Clone(builders), func(b shoalapi.Builder) bool {
-			return !b.TakesContexts && len(j.inputs)+len(j.images) > 0
-		})
-		if len(j.builders[platform]) == 0 {
-			return errorAt(j.section.Position(), j.section, "a build from another service's image or with "+
-				"additional_contexts needs a newer version of Shoal on %s: run 'shoal upgrade'", builders[0].Name)
-		}
+		j.builders[platform] = builders
 	}
 
 	return nil

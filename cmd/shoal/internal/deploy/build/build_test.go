@@ -107,7 +107,7 @@ func (s *fakeSwarm) listBuilders() shoalapi.Builders {
 	for arch, ids := range s.nodes {
 		var nodes []shoalapi.Builder
 		for _, id := range strings.Fields(ids) {
-			nodes = append(nodes, shoalapi.Builder{ID: id, Name: id, TakesContexts: id != "old"})
+			nodes = append(nodes, shoalapi.Builder{ID: id, Name: id})
 		}
 		all.Platforms, all.Nodes["linux/"+arch] = append(all.Platforms, "linux/"+arch), nodes
 	}
@@ -260,8 +260,8 @@ func TestNoBuilderGetsATokenForItsBase(t *testing.T) {
 
 func TestTheNextNodeBuildsAfterARefusal(t *testing.T) {
 	s := newFakeSwarm(t, "b a", nil)
-	s.refusals = map[string]int{"a": http.StatusNotFound, "b": http.StatusTooManyRequests}
-	const want = "compose.yaml:3: error: service web: cannot build on a: its version of Shoal is too old"
+	s.refusals = map[string]int{"a": http.StatusTooManyRequests, "b": http.StatusTooManyRequests}
+	const want = "compose.yaml:3: error: service web: cannot build on a: "
 	if got, printed := s.deploy(t); got != "" || !strings.Contains(printed, want) {
 		t.Errorf("got builds on %q and %s, want none and %s", got, printed, want)
 	}

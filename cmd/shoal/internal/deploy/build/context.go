@@ -59,7 +59,7 @@ func openFolder(b *compose.Build, composeFiles []string) (*folder, error) {
 		return nil, errorAt(b.Position("context"), b, "%s: %v", source.ShortPath(f.ignorePath), err)
 	}
 
-	f.needs = readNeeds(f.dockerfile, b.Recipe.Args)
+	f.needs = readNeeds(string(textfile.ToUTF8([]byte(f.dockerfile))), b.Recipe.Args)
 	for _, file := range composeFiles {
 		f.composeFiles = append(f.composeFiles, f.relative(file))
 	}

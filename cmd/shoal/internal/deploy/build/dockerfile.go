@@ -42,7 +42,7 @@ var (
 // instructions, which can only add needs.
 func readNeeds(dockerfile string, args map[string]string) *needs {
 	n := &needs{isOnlyVariable: map[string]bool{}, variables: map[string]string{}}
-	lines := strings.Split(strings.TrimPrefix(dockerfile, "\uFEFF"), "\n")
+	lines := strings.Split(dockerfile, "\n")
 
 	escape, frontend := `\`, args["BUILDKIT_SYNTAX"]
 	n.allPaths = otherLanguage.MatchString(dockerfile)

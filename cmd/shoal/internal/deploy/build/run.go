@@ -309,9 +309,6 @@ func (p *Plan) findResult(node shoalapi.Builder, j *Job) string {
 }
 
 func wordRefusal(err error) string {
-	if errdefs.IsNotFound(err) {
-		return "its version of Shoal is too old: upgrade it"
-	}
 	return strings.TrimPrefix(err.Error(), "Error response from daemon: ")
 }
 

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/moby/moby/api/types/swarm"
 )
 
 // These service labels carry Compose settings that docker/cli ignores; see internal/cluster.
@@ -75,10 +73,6 @@ type adapter struct {
 	hostFolders []hostFolder
 	permissions []Permission
 	pwdSources  []string // see workingdir.go
-
-	// See corrections.go.
-	postponed map[string][]string                // services by effect
-	additions map[string][]func(*swarm.TaskSpec) // by service
 }
 
 // dependency is one entry of depends_on.
@@ -90,8 +84,6 @@ type dependency struct {
 func newAdapter(opts Options, dir string) *adapter {
 	return &adapter{
 		inputs:       newInputLog(),
-		postponed:    map[string][]string{},
-		additions:    map[string][]func(*swarm.TaskSpec){},
 		Options:      opts,
 		dir:          dir,
 		ownVariables: map[string]map[string]string{},
@@ -137,7 +129,7 @@ func (a *adapter) adapt() {
 	}
 
 	a.readPermissions()
-	a.applyReading()
+	a.applyMode()
 	a.labelCompanions()
 	a.refuseCycles()
 	a.labelDependencies()

@@ -22,8 +22,8 @@ func (a *adapter) readContainerName(name string) {
 
 	switch {
 	case alias == "", alias == name:
-	case !a.Behavior.ObeysComposeKeys:
-		a.warnIgnored("that name will not resolve: use the service's name, or "+switchReading,
+	case !a.IsComposeMode:
+		a.warnIgnored("that name will not resolve: use the service's name, or "+switchMode,
 			"services", name, "container_name")
 	default:
 		for _, network := range a.networksOf(name) {
@@ -34,9 +34,9 @@ func (a *adapter) readContainerName(name string) {
 
 // readLinks makes the service start after those that it links to, and gives these the links' aliases.
 func (a *adapter) readLinks(name string) {
-	if !a.Behavior.ObeysComposeKeys {
+	if !a.IsComposeMode {
 		if a.hasKey(name, "links") {
-			a.warnIgnored("they neither order the start nor add a name: "+switchReading, "services", name, "links")
+			a.warnIgnored("they neither order the start nor add a name: "+switchMode, "services", name, "links")
 		}
 		return
 	}

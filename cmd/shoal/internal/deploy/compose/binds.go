@@ -42,9 +42,9 @@ func (a *adapter) noteBinds(name string) {
 				continue
 			}
 
-			if !a.Behavior.CopiesRelativeSources && a.bundle == nil {
+			if !a.IsComposeMode && a.bundle == nil {
 				a.warn(fmt.Sprintf("services.%s.volumes: %s means %s on each node: to copy it from here, %s",
-					name, v.Source, filepath.Join(a.dir, v.Source), switchReading), at...)
+					name, v.Source, filepath.Join(a.dir, v.Source), switchMode), at...)
 			}
 
 			a.warnOfPropagation(name, entry, at)
@@ -63,7 +63,7 @@ func (a *adapter) noteBinds(name string) {
 
 // warnOfProjectPath warns about an absolute source in the project's folder, as from ${PWD}/conf. It is not copied.
 func (a *adapter) warnOfProjectPath(service, source string, at []string) {
-	if !a.Behavior.CopiesRelativeSources || a.bundle != nil || filepath.Dir(a.dir) == a.dir {
+	if !a.IsComposeMode || a.bundle != nil || filepath.Dir(a.dir) == a.dir {
 		return
 	}
 
@@ -105,7 +105,7 @@ func parseMount(entry any) (v types.ServiceVolumeConfig) {
 // isCopied reports whether a deploy replaces an entry of volumes, so that no node needs its source.
 func (a *adapter) isCopied(entry any) bool {
 	v := parseMount(entry)
-	return a.Behavior.CopiesRelativeSources && v.Type == "bind" && isRelative(v.Source)
+	return a.IsComposeMode && v.Type == "bind" && isRelative(v.Source)
 }
 
 // rootBindSources gives the binds that a deploy replaces a source that passes for a node's. Those of a bundle or of
@@ -113,7 +113,7 @@ func (a *adapter) isCopied(entry any) bool {
 func (a *adapter) rootBindSources(service string, c *swarm.ContainerSpec) {
 	for i, m := range c.Mounts {
 		isNoted := func(b Bind) bool { return b.Service == service && b.Target == m.Target }
-		if a.Behavior.CopiesRelativeSources && m.Type == mount.TypeBind && slices.ContainsFunc(a.binds, isNoted) {
+		if a.IsComposeMode && m.Type == mount.TypeBind && slices.ContainsFunc(a.binds, isNoted) {
 			c.Mounts[i].Source = path.Join("/", filepath.ToSlash(m.Source))
 		}
 	}
@@ -122,7 +122,7 @@ func (a *adapter) rootBindSources(service string, c *swarm.ContainerSpec) {
 // checkBindSources refuses a bundle's relative bind mounts where they mean the client's directory, as it has none.
 func (a *adapter) checkBindSources(svc types.ServiceConfig) error {
 	for _, v := range svc.Volumes {
-		if a.bundle != nil && !a.Behavior.CopiesRelativeSources && v.Type == "bind" && !filepath.IsAbs(v.Source) {
+		if a.bundle != nil && !a.IsComposeMode && v.Type == "bind" && !filepath.IsAbs(v.Source) {
 			return fmt.Errorf("service %s: the source %q of a bind mount is relative: give its full path on the nodes",
 				svc.Name, v.Source)
 		}

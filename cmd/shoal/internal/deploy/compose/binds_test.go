@@ -24,7 +24,7 @@ func TestRelativeBindsOfABundle(t *testing.T) {
 	}
 
 	var warnings strings.Builder
-	opts.Behavior = ReadingCompose.Behavior()
+	opts.IsComposeMode = true
 	stack, err := Load("s", opts, &warnings)
 	if err != nil || warnings.Len() > 0 {
 		t.Fatalf("got %v and the warnings %q, want neither", err, &warnings)
@@ -59,7 +59,7 @@ volumes:
 			Text: "volumes: {conf: {driver: local, driver_opts: {type: none, o: 'bind,ro', device: conf}}}",
 		}},
 	}).Options()
-	opts.Behavior = ReadingCompose.Behavior()
+	opts.IsComposeMode = true
 
 	var warnings strings.Builder
 	stack, err := Load("s", opts, &warnings)

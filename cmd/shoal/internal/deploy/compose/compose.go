@@ -2,8 +2,8 @@
 // here, so all report the same errors and warnings, with line numbers.
 //
 // Files are parsed once (yaml.go), resolved into one document by the Compose specification (resolve.go, with
-// include.go and extends.go), adapted in memory to docker/cli's schema (adapt.go) and to the stack's reading
-// (reading.go), loaded and converted by docker/cli (load.go, stack.go), and checked with the managers' own validation.
+// include.go and extends.go), adapted in memory to docker/cli's schema (adapt.go) and to the stack's mode
+// (mode.go), loaded and converted by docker/cli (load.go, stack.go), and checked with the managers' own validation.
 // None of this needs a daemon.
 package compose
 

@@ -147,9 +147,9 @@ func (a *adapter) readEnvFile(path string) (string, error) {
 	return decodeEnvFile(data), nil
 }
 
-// decodeEnvFile returns the text of an environment file, however an editor has saved it.
+// decodeEnvFile returns the text of an environment file. With `format: raw`, Docker keeps a CR within a line as part of
+// the value, which may be a password. So a CR ends a line only in a file that has no other line ends.
 func decodeEnvFile(data []byte) string {
-	// With `format: raw`, a CR within a line is part of a value, unless the file ends its lines that way.
 	text := string(textfile.ToUTF8(data))
 	if strings.HasSuffix(text, "\r") && !strings.Contains(text, "\n") {
 		return textfile.Decode(data)
@@ -259,42 +259,32 @@ func (a *adapter) loadEnvFile(path string, raw bool, environment any, vars map[s
 	return warning, a.addStored(path, before, vars, err)
 }
 
-// parseEnvFile adds the variables in an env_file's text to vars. The file may have been written for the Docker CLI, so
-// it returns a warning if Compose's syntax changes a value that the service's environment does not override. Values
-// may be passwords, so the warning shows none. If only the Docker CLI accepts the file, vars gets the literal values,
-// and the error is a [literalEnvFile].
+// parseEnvFile adds the variables in an env_file's text to vars, and returns a warning that shows no value. In the mode
+// swarm the file may have been written for the Docker CLI, so it is read as that does if Compose's syntax fails.
 func (a *adapter) parseEnvFile(path, text string, raw bool, environment any, vars map[string]string) (string, error) {
 	if raw {
 		return "", a.parseRawEnv(path, text, vars)
 	}
 
 	literal := maps.Clone(vars)
-	if a.parseRawEnv(path, text, literal) != nil {
-		return a.parseEnv(path, text, vars)
-	}
+	suitsDocker := !a.IsComposeMode && a.parseRawEnv(path, text, literal) == nil
 
-	_, err := a.parseEnv(path, text, vars)
-	if invalid, ok := errors.AsType[*envError](err); ok {
-		f := &literalEnvFile{envError: invalid, vars: map[string]string{}}
-		lines := strings.Split(textfile.Decode([]byte(text)), "\n")
-		f.dropsLine = !strings.Contains(lines[min(f.line, len(lines))-1], "=")
-
-		_ = a.parseRawEnv(path, text, f.vars) // it has been parsed
-		maps.Copy(vars, f.vars)
-		return "", f
-	}
-	if err != nil {
-		return "", err
-	}
-
-	suspects := slices.Collect(maps.Keys(literal))
-	if a.Behavior.IsComposeMode {
-		// Whoever writes for Compose means the quotes and the references. An unset one may be a password's $.
-		suspects = a.listIncompleteValues(textfile.Decode([]byte(text)), vars)
+	warning, err := a.parseEnv(path, text, vars)
+	invalid, isInvalid := errors.AsType[*envError](err)
+	hasBadSyntax := isInvalid && invalid.required == ""
+	switch {
+	case hasBadSyntax && suitsDocker:
+		maps.Copy(vars, literal)
+		return fmt.Sprintf("%s is not valid in Compose's syntax and is read literally: check line %d, or, %s",
+			path, invalid.line, adviseOnRaw(path)), nil
+	case hasBadSyntax:
+		return "", fmt.Errorf("%w, or, %s", err, adviseOnRaw(path))
+	case err != nil, !suitsDocker:
+		return warning, err
 	}
 
 	var changed []string
-	for _, name := range slices.Sorted(slices.Values(suspects)) {
+	for _, name := range slices.Sorted(maps.Keys(literal)) {
 		if value, ok := vars[name]; (!ok || value != literal[name]) && !hasEntry(environment, name) {
 			changed = append(changed, name)
 		}
@@ -333,18 +323,9 @@ func (a *adapter) convertEnvFiles(name string, s map[string]any) {
 		return
 	}
 
-	vars, entries := map[string]string{}, a.listEnvFiles(s)
-	warnings, errs := make([]string, len(entries)), make([]error, len(entries))
-	for i, entry := range entries {
-		warnings[i], errs[i] = a.loadEnvFile(entry.path, entry.isRaw, s["environment"], vars)
-	}
-
-	for i, entry := range entries {
-		warning, err := warnings[i], errs[i]
-		if f, ok := errors.AsType[*literalEnvFile](err); ok && a.mayReadLiterally(f, name, s["environment"], vars) {
-			warning, err = f.describeReading(), nil
-		}
-
+	vars := map[string]string{}
+	for i, entry := range a.listEnvFiles(s) {
+		warning, err := a.loadEnvFile(entry.path, entry.isRaw, s["environment"], vars)
 		if warning != "" {
 			a.warn(fmt.Sprintf("services.%s.env_file: %s", name, warning), name, "env_file", strconv.Itoa(i))
 		}

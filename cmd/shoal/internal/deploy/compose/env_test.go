@@ -19,11 +19,11 @@ func TestEnvFileWarnings(t *testing.T) {
 		{"dollar", "env_file: app.env", "A=1\nP=a$secret", "A=1 P=a", changed + "P:"},
 		{"comment and quotes", "env_file: app.env", "P=a #secret\nQ='secret'", "P=a Q=secret", changed + "P, Q:"},
 		{"colon in a name", "env_file: app.env", "A:B=", "A=B=", changed + "A:B:"},
-		{"carriage return", "env_file: app.env", "P=a\rsecret", "P=a", changed + "P:"},
 		{"open quote", "env_file: app.env", "A=$$\nP='secret", "A=$$ P='secret", literal},
 		{"open brace", "env_file: app.env", "P=${secret", "P=${secret", literal},
 		{"only Compose reads it", "env_file: app.env", "export P='a'", "P=a", ""},
 		{"overridden", "env_file: app.env, environment: [P=b]", "P=a$secret", "P=b", ""},
+		{"carriage return", "env_file: app.env", "P=a\rsecret", "P=a", changed + "P:"},
 		{"raw", "env_file: [{path: app.env, format: raw}]", "P='a$b #c\rd ", "P='a$b #c\rd ", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -52,17 +52,17 @@ func TestEnvFileWarnings(t *testing.T) {
 	}
 }
 
-func TestTheModeComposeAdvisesRawOnlyForAnUnsetVariable(t *testing.T) {
+func TestTheModeComposeWarnsOnlyOfAnUnsetVariable(t *testing.T) {
 	files := writeFiles(t, map[string]string{
 		".env":    "HOST=db",
 		"app.env": "A=\"${HOST}\"\nB=${A}:1\nC='pa$word'\nD=${NONE:-x}\nP=pa$word",
 	}, "services: {a: {image: x, env_file: app.env}}")
 
 	var out strings.Builder
-	if _, err := Load("s", Options{Files: files, Behavior: ReadingCompose.Behavior()}, &out); err != nil {
+	if _, err := Load("s", Options{Files: files, IsComposeMode: true}, &out); err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, "changes P: ") {
+	if got := strings.Join(strings.Fields(out.String()), " "); !strings.Contains(got, "the value of P refers") {
 		t.Errorf("got %q, want a warning about P alone", got)
 	}
 }
@@ -87,12 +87,12 @@ func TestEnvErrorsShowNoValue(t *testing.T) {
 	}
 }
 
-func TestQuotesInAnEnvFileAreMeantInTheReadingCompose(t *testing.T) {
+func TestQuotesInAnEnvFileAreMeantInTheModeCompose(t *testing.T) {
 	var out strings.Builder
 	files := writeFiles(t, map[string]string{"app.env": "P=a$b\nQ='a b'"},
 		"services: {a: {image: x, env_file: app.env}}")
-	_, err := Load("s", Options{Files: files, Behavior: ReadingCompose.Behavior()}, &out)
-	if err != nil || !strings.Contains(out.String(), " changes P: ") {
+	_, err := Load("s", Options{Files: files, IsComposeMode: true}, &out)
+	if err != nil || !strings.Contains(out.String(), "the value of P refers") {
 		t.Errorf("got %v and the warnings %q, want one about P alone", err, out.String())
 	}
 }

@@ -73,7 +73,7 @@ func (im *importer) readAsEntry(use envFileUse) (map[string]importedValue, error
 	for _, entry := range use.earlier {
 		// What a missing file lacks shows as an unset reference.
 		_, err := im.loadEnvFile(entry.path, entry.isRaw, nil, before)
-		if _, isInvalid := errors.AsType[*envError](err); isInvalid && im.findLiteralReading(err) == nil {
+		if _, isInvalid := errors.AsType[*envError](err); isInvalid {
 			return nil, err
 		}
 	}
@@ -87,21 +87,13 @@ func (im *importer) readAsEntry(use envFileUse) (map[string]importedValue, error
 	}
 
 	// The deploy takes each line literally, or fails.
-	_, err := im.parseEnvFile(im.name, im.content, use.isRaw, nil, before)
-	if f := im.findLiteralReading(err); f != nil {
-		im.warn("%s", f.describeReading())
-	} else if err != nil {
+	warning, err := im.parseEnvFile(im.name, im.content, use.isRaw, nil, before)
+	if err != nil {
 		return nil, err
 	}
-	return im.readLiterally()
-}
 
-// findLiteralReading returns the file of an error if every deploy would read that file literally, or else nil.
-func (im *importer) findLiteralReading(err error) *literalEnvFile {
-	if f, ok := errors.AsType[*literalEnvFile](err); ok && im.readsAsDocker(f) {
-		return f
-	}
-	return nil
+	im.warn("%s", warning)
+	return im.readLiterally()
 }
 
 // bindEntry is bindAll for a service's file. It warns as a deploy does of the values that Compose's syntax changes,

@@ -60,7 +60,7 @@ func compareWithCompose(t *testing.T, program, content string) (isAccepted bool)
 	}
 
 	base := Options{Files: []string{"compose.yaml"}, Env: map[string]string{"SET": "shell", "EMPTY": ""}}
-	base.Behavior = ReadingCompose.Behavior()
+	base.IsComposeMode = true
 	compare := func(way string, want, got map[string]string, err error) {
 		if !maps.Equal(got, want) || (err == nil) != (want != nil) {
 			t.Errorf("%s with %q:\ngot %q and the error %v\nCompose has %q", way, content, got, err, want)

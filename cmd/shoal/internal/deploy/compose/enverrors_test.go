@@ -3,29 +3,14 @@ package compose
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"testing"
-
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// runningWith describes a stack whose service web has an environment. It runs without the given names of its .env.
-func runningWith(env []string, ignored ...string) *Running {
-	web := &swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Env: env}}}
-	return &Running{
-		FindService: func(name string) *swarm.ServiceSpec { return map[string]*swarm.ServiceSpec{"web": web}[name] },
-		HasWarned:   func(string) bool { return len(ignored) > 0 },
-		IgnoresDotEnv: func(names []string) bool {
-			return !slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(ignored, name) })
-		},
-	}
-}
-
-func TestAnInvalidEnvFileStaysOnlyWhereTheStackRunsOnIt(t *testing.T) {
+func TestAnInvalidEnvFileIsRefusedUnlessDockerWouldDeployIt(t *testing.T) {
 	const (
 		dotEnv = "-- 1.yaml --\nservices: {web: {image: x, environment: ['PW=${PW:-changeme}'],\n" +
 			"  ports: ['${BIND:-0.0.0.0}:80:80']}}\n-- .env --\n"
@@ -34,46 +19,33 @@ func TestAnInvalidEnvFileStaysOnlyWhereTheStackRunsOnIt(t *testing.T) {
 		literal  = "warning: services.web.env_file: a.env is not valid"
 		unneeded = "warning: the stack needs nothing"
 	)
-	deployed := runningWith(nil)
 
 	for _, c := range []struct {
 		name, project string
-		mode          Reading
-		running       *Running
+		mode          Mode
 		want          string
 	}{
-		{"a new stack", dotEnv + "A=1\nT='secret", ReadingCompose, nil, refusal},
-		{"values are lost", dotEnv + "PW=secret\nT='a", ReadingCompose, deployed, refusal},
-		{"values are lost in the mode swarm", dotEnv + "PW=secret\nT='a", ReadingSwarm, deployed, refusal},
-		{"the needed line is the bad one", dotEnv + "A=1\nPW secret", ReadingCompose, deployed, refusal},
-		{"a quoted name", dotEnv + "A=1\n'BIND'=::1", ReadingCompose, deployed, refusal},
-		{"a name with dots", "-- 1.yaml --\nservices: {web: {image: x, environment: [a.b]}}\n-- .env --\na.b=1\nT='a",
-			ReadingCompose, deployed, refusal},
-		{"a mere reference", dotEnv + "A=${PW}$BIND\nT='secret", ReadingCompose, deployed, unneeded},
-		{"another program's", dotEnv + "#PW=1\nT='secret", ReadingCompose, deployed, unneeded},
-		{"another program's in the mode swarm", dotEnv + "T='secret", ReadingSwarm, nil, unneeded},
-		{"ignored so far", dotEnv + "PW=secret\nT='a", ReadingCompose, runningWith(nil, "PW"), IgnoredDotEnvWarning},
-		{"an ignored address", dotEnv + "BIND=::1\nT='a", ReadingCompose, runningWith(nil, "BIND"), refusal},
-		{"a required variable", dotEnv + "T=${CI:?secret}", ReadingCompose, deployed,
+		{"an open quote", dotEnv + "A=1\nT='secret", ModeCompose, refusal},
+		{"a required variable", dotEnv + "T=${CI:?secret}", ModeCompose,
 			".env:1: error: this line requires the variable CI"},
-		{"a folder", "-- 1.yaml --\nservices: {web: {image: x}}\n-- .env/bin --\n", ReadingCompose, nil, ""},
+		{"a folder", "-- 1.yaml --\nservices: {web: {image: x}}\n-- .env/bin --\n", ModeCompose, ""},
 
-		{"a new service", entry + "A=\"1\"\nT='secret", ReadingCompose, nil, "file a.env: line 2 is not"},
-		{"a new line", entry + "A=\"1\"\nT='secret", ReadingCompose, runningWith([]string{"A=1"}), "format: raw"},
-		{"literal so far", entry + "A=\"1\"\nT='secret", ReadingCompose,
-			runningWith([]string{`A="1"`, "T='secret"}), literal},
-		{"a new line that Docker drops", entry + "A=1\nPW:'secret", ReadingCompose,
-			runningWith([]string{"A=1", "PW=old"}), "file a.env: line 2 is not"},
-		{"dropped so far", entry + "A=1\nPW:'secret", ReadingCompose, runningWith([]string{"A=1"}, "PW"), literal},
-		{"as Docker reads it", entry + "T='secret", ReadingSwarm, nil, literal},
-		{"required", entry + "K=${KEY:?}", ReadingCompose, runningWith([]string{"K=${KEY:?}"}),
-			"requires the variable KEY"},
-		{"required in the mode swarm", entry + "K=${KEY:?}", ReadingSwarm, deployed, "requires the variable KEY"},
-		{"literal in the mode swarm", entry + "K=${KEY:?}", ReadingSwarm, runningWith([]string{"K=${KEY:?}"}), literal},
+		{"values are lost", dotEnv + "PW=secret\nT='a", ModeSwarm, refusal},
+		{"the needed line is the bad one", dotEnv + "A=1\nPW secret", ModeSwarm, refusal},
+		{"a quoted name", dotEnv + "A=1\n'BIND'=::1", ModeSwarm, refusal},
+		{"a name with dots", "-- 1.yaml --\nservices: {web: {image: x, environment: [a.b]}}\n-- .env --\na.b=1\nT='a",
+			ModeSwarm, refusal},
+		{"another program's", dotEnv + "T='secret", ModeSwarm, unneeded},
+
+		{"an env_file", entry + "A=\"1\"\nT='secret", ModeCompose, "file a.env: line 2 is not"},
+		{"the advice", entry + "T='secret", ModeCompose, "format: raw"},
+		{"as Docker reads it", entry + "T='secret", ModeSwarm, literal},
+		{"required", entry + "K=${KEY:?}", ModeCompose, "requires the variable KEY"},
+		{"required in the mode swarm", entry + "K=${KEY:?}", ModeSwarm, "requires the variable KEY"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var out strings.Builder
-			o := Options{Files: writeProject(t, c.project), Behavior: c.mode.Behavior(), Running: c.running}
+			o := Options{Files: writeProject(t, c.project), IsComposeMode: c.mode == ModeCompose}
 			_, err := Load("shop", o, &out)
 
 			got := out.String()
@@ -97,7 +69,6 @@ func TestRemovingARequiredVariableDoesNotDropACommittedEnvFile(t *testing.T) {
 		Files:     []File{{Name: "1.yaml", Text: "services: {web: {image: x, environment: ['PW=${PW:-changeme}']}}"}},
 		Variables: &cluster.VariableUse{Committed: []File{{Name: ".env", Text: "PW=${KEY:?}"}}},
 	})
-	o.Running = runningWith(nil)
 	if _, err := Load("shop", o, io.Discard); !strings.Contains(fmt.Sprint(err), "requires the variable KEY") {
 		t.Errorf("got %v, want an error about KEY", err)
 	}
@@ -105,7 +76,7 @@ func TestRemovingARequiredVariableDoesNotDropACommittedEnvFile(t *testing.T) {
 
 func TestAPreviewsInvalidEnvFileIsNamed(t *testing.T) {
 	o := Options{Files: writeProject(t, "-- 1.yaml --\nservices: {web: {image: x}}\n-- .env.preview --\nT='a")}
-	o.Behavior, o.Preview = ReadingCompose.Behavior(), &shoalapi.Preview{}
+	o.IsComposeMode, o.Preview = true, &shoalapi.Preview{}
 	if _, err := Load("shop", o, io.Discard); !strings.HasPrefix(fmt.Sprint(err), ".env.preview:1: error") {
 		t.Errorf("got %v, want an error in .env.preview", err)
 	}
@@ -115,8 +86,7 @@ func TestAnInvalidEnvFileChoosesNoOtherStack(t *testing.T) {
 	const refusal = "name the stack with -p"
 	for _, c := range []struct{ nameInFile, dotEnv, given, want string }{
 		{"shop", "A=1", "", "shop"},
-		{"shop", "COMPOSE_PROJECT_NAME=staging", "", "staging"},
-		{"shop", "COMPOSE_PROJECT_NAME=shop-${STAGE}", "", refusal},
+		{"shop", "COMPOSE_PROJECT_NAME=staging", "", refusal},
 		{"${APP:-shop}", "APP=staging", "", refusal},
 		{"shop", "COMPOSE_FILE=staging.yaml", "", refusal},
 		{"shop", "COMPOSE_FILE=staging.yaml", "staging", "staging"},

@@ -76,7 +76,7 @@ func TestImportKeepsTheMeaningOrNamesTheDifference(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			o := Options{Files: writeProject(t, c.project), Env: map[string]string{"USER": "alice"}}
-			o.Behavior = ReadingCompose.Behavior()
+			o.IsComposeMode = true
 			messages := ""
 			for path := range strings.FieldsSeq(c.imports) {
 				warnings, err := importFile(&o, path)
@@ -307,7 +307,7 @@ func checkGeneratedImport(t *testing.T, seed uint64) (isImported, isFollowed boo
 	}
 
 	local := Options{Files: []string{"1.yaml"}, Env: map[string]string{"HOME": "/home/alice"}}
-	local.Behavior = ReadingCompose.Behavior()
+	local.IsComposeMode = true
 	deployed, err := Load("shop", local, io.Discard)
 	if err != nil { // as for `export` in a raw file
 		return false, false

@@ -3,16 +3,14 @@ package compose
 import (
 	"strings"
 	"testing"
-
-	"shoal.dev/shoal/internal/cluster"
 )
 
 func TestExternalVolumeKeepsANameThatBeginsWithTheProject(t *testing.T) {
 	files := writeFiles(t, nil, "name: shop\nservices: {db: {image: x, volumes: ['data:/d']}}\n"+
 		"volumes: {data: {external: true, name: shop_data}}\n")
 
-	for version, want := range map[string]string{"0.5": "shop_data", "0.4": "data"} {
-		opts := Options{Files: files, Behavior: cluster.BehaviorAt(version)}
+	for mode, want := range map[Mode]string{ModeCompose: "shop_data", ModeSwarm: "data"} {
+		opts := Options{Files: files, IsComposeMode: mode == ModeCompose}
 		var warnings strings.Builder
 		stack, err := Load("shop", opts, &warnings)
 		if err != nil {
@@ -24,7 +22,7 @@ func TestExternalVolumeKeepsANameThatBeginsWithTheProject(t *testing.T) {
 			t.Errorf("got the warnings %q, want one: %t", &warnings, wantsWarning)
 		}
 		if got := stack.Services[0].TaskTemplate.ContainerSpec.Mounts[0].Source; got != want {
-			t.Errorf("behaviors of %s: got the volume %s, want %s", version, got, want)
+			t.Errorf("mode %s: got the volume %s, want %s", mode, got, want)
 		}
 	}
 }

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/containerd/platforms"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 )
 
@@ -17,10 +19,11 @@ import (
 type extras struct {
 	groups              []string
 	platform            *swarm.Platform
-	tmpfsModes          map[string]int      // by target; 0 is the default
-	worldWritable       map[string]bool     // by the target of a tmpfs
-	aliases             map[string][]string // by network, in addition to those of the files
-	tiedTo, volumesFrom []string            // see together.go
+	tmpfsModes          map[string]int        // by target; 0 is the default
+	tmpfsOptions        map[string][][]string // by target
+	createsSource       map[string]bool       // by the clean target of a bind
+	aliases             map[string][]string   // by network, in addition to those of the files
+	tiedTo, volumesFrom []string              // see together.go
 	joinsNetwork        bool
 	dnsOptions          []string
 	swap, swappiness    *int64
@@ -34,7 +37,8 @@ func (a *adapter) extrasOf(name string) *extras {
 	if a.extras[name] == nil {
 		a.extras[name] = &extras{
 			tmpfsModes:    map[string]int{},
-			worldWritable: map[string]bool{},
+			tmpfsOptions:  map[string][][]string{},
+			createsSource: map[string]bool{},
 			aliases:       map[string][]string{},
 		}
 	}
@@ -62,10 +66,23 @@ func (e *extras) apply(task *swarm.TaskSpec) {
 		task.Placement.Platforms = PlacementPlatforms(*e.platform)
 	}
 
-	for _, m := range task.ContainerSpec.Mounts {
-		if m.TmpfsOptions != nil {
-			m.TmpfsOptions.Mode = os.FileMode(e.tmpfsModes[m.Target])
-		}
+	for i := range task.ContainerSpec.Mounts {
+		e.completeMount(&task.ContainerSpec.Mounts[i])
+	}
+}
+
+func (e *extras) completeMount(m *mount.Mount) {
+	if options := e.tmpfsOptions[m.Target]; m.Type == mount.TypeTmpfs && len(options) > 0 {
+		m.TmpfsOptions = cmp.Or(m.TmpfsOptions, &mount.TmpfsOptions{})
+		m.TmpfsOptions.Options = options
+	}
+	if m.TmpfsOptions != nil {
+		m.TmpfsOptions.Mode = os.FileMode(e.tmpfsModes[m.Target])
+	}
+
+	if m.Type == mount.TypeBind && e.createsSource[path.Clean(m.Target)] {
+		m.BindOptions = cmp.Or(m.BindOptions, &mount.BindOptions{})
+		m.BindOptions.CreateMountpoint = true
 	}
 }
 
@@ -109,8 +126,8 @@ func lacksLeadingZero(mode any) bool {
 	return ok && usualMode.MatchString(strconv.Itoa(n)) && !slices.Contains([]int{0o640, 0o710, 0o711, 0o770, 0o777}, n)
 }
 
-// parseMode returns a file mode given as a number or as octal text. path is relative to "services".
-func (a *adapter) parseMode(mode any, path ...string) int {
+// parseMode returns a file mode given as a number or as octal text. keys begin below "services".
+func (a *adapter) parseMode(mode any, keys ...string) int {
 	if n, ok := mode.(int); ok && n >= 0 {
 		return n
 	}
@@ -121,7 +138,7 @@ func (a *adapter) parseMode(mode any, path ...string) int {
 		n, err = strconv.ParseUint(text, 0, 31) // Docker reads a variable such as 288 as decimal
 	}
 	if err != nil {
-		a.refuse(fmt.Sprintf("services.%s: %q is not a file mode such as 0440", strings.Join(path, "."), text), path...)
+		a.refuse(fmt.Sprintf("services.%s: %q is not a file mode such as 0440", strings.Join(keys, "."), text), keys...)
 	}
 
 	return int(n)
@@ -134,11 +151,11 @@ func (a *adapter) convertFileModes(name string, s map[string]any, key string) {
 			continue
 		}
 
-		path := []string{name, key, strconv.Itoa(i), "mode"}
-		mode := a.parseMode(ref["mode"], path...)
+		keys := []string{name, key, strconv.Itoa(i), "mode"}
+		mode := a.parseMode(ref["mode"], keys...)
 		if lacksLeadingZero(ref["mode"]) {
 			a.warn(fmt.Sprintf("services.%s.%s: mode %d is decimal, so the file gets %#[3]o (%s): write 0%[3]d",
-				name, key, mode, os.FileMode(mode)), path...)
+				name, key, mode, os.FileMode(mode)), keys...)
 		}
 
 		ref["mode"] = mode

@@ -31,7 +31,6 @@ type finding struct {
 	fatal        bool
 	variable     string // the name of a variable that lacks a value
 	about        object
-	isIdle       bool // it is about a restriction without effect
 }
 
 func (f finding) String() string {

@@ -45,7 +45,7 @@ func (a *adapter) hasMountOption(volume map[string]any, option string) bool {
 
 // convertFolderVolumes turns the mounts of the volumes that bind a relative path into bind mounts of that path.
 func (a *adapter) convertFolderVolumes() {
-	if !a.Behavior.CopiesRelativeSources {
+	if !a.IsComposeMode {
 		return
 	}
 
@@ -87,7 +87,7 @@ func (a *adapter) spellAsBind(entry any, volume map[string]any) map[string]any {
 // preview gets an ordinary volume instead.
 func (a *adapter) noteHostVolume(name string, entry any) {
 	v := parseMount(entry)
-	if v.Type != "volume" || !a.Behavior.CreatesHostFolders || a.Preview != nil || a.isGlobal(name) {
+	if v.Type != "volume" || !a.IsComposeMode || a.Preview != nil || a.isGlobal(name) {
 		return
 	}
 
@@ -108,19 +108,14 @@ func (a *adapter) noteHostVolume(name string, entry any) {
 	}
 }
 
-// runsWithoutAnchor reports whether a deployed service mounts its folder already, and lacks an anchor. Versions up to
-// 0.6.0 made no anchor for a volume that binds a folder, and a new one would replace the tasks of an unchanged file.
-func (a *adapter) runsWithoutAnchor(own hostFolder, anchor string) bool {
-	if a.Running == nil {
+// runsWithoutAnchor reports whether a deployed service mounts its folder already, and lacks an anchor. A new anchor
+// would replace the tasks of an unchanged file, and could tie them to a node that does not have the folder's data.
+func (s *Stack) runsWithoutAnchor(own hostFolder, anchor string) bool {
+	if s.adapter.DeployedMounts == nil {
 		return false
 	}
 
-	running := a.Running.FindService(own.service)
-	if running == nil || running.TaskTemplate.ContainerSpec == nil {
-		return false
-	}
-
-	mounts := running.TaskTemplate.ContainerSpec.Mounts
+	mounts := s.adapter.DeployedMounts(s.namespace.Scope(own.service))
 	isOwn := func(m mount.Mount) bool { return cluster.HostFolderOf(m) == own.path }
 	isAnchor := func(m mount.Mount) bool { return m.Source == anchor }
 	return slices.ContainsFunc(mounts, isOwn) && !slices.ContainsFunc(mounts, isAnchor)

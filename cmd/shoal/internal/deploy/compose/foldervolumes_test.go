@@ -21,8 +21,10 @@ func TestAVolumeThatBindsAFolderKeepsItsServiceOnTheNode(t *testing.T) {
 	isAnchor := func(m mount.Mount) bool { return cluster.IsAnchor(m.Source) }
 	load := func(a, b string, running *swarm.ServiceSpec) (*swarm.ServiceSpec, string) {
 		t.Helper()
-		o := Options{Behavior: ReadingCompose.Behavior()}
-		o.Running = &Running{FindService: func(string) *swarm.ServiceSpec { return running }}
+		o := Options{IsComposeMode: true}
+		if running != nil {
+			o.DeployedMounts = func(string) []mount.Mount { return running.TaskTemplate.ContainerSpec.Mounts }
+		}
 		o.Files = writeFiles(t, nil, fmt.Sprintf(`services: {a: {image: x, %s}, b: {image: x, %s}}
 volumes:
   pg: {driver_opts: {type: none, o: bind, device: /srv/pg/}}
@@ -39,7 +41,7 @@ volumes:
 	}
 
 	for name, c := range map[string]struct {
-		// running is how service a was deployed, and isOld means that version 0.6.0 did that.
+		// running is how service a was deployed, and isOld means that it has no anchor.
 		a, b, running             string
 		isOld, wantsAnchor, warns bool
 	}{

@@ -9,8 +9,8 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 )
 
-// This file has the former reading of Compose files: variables and merging as in the Docker CLI, and in Shoal up to
-// 0.2.0. Nothing is deployed from it. It tells which values of an existing stack the specification would correct.
+// This file has the former reading of Compose files: variables and merging as in the Docker CLI. Nothing is
+// deployed from it. It tells which values of an existing stack the specification would correct.
 
 // Former returns the stack that the former reading makes of the same files, without what that reading refuses.
 func (s *Stack) Former() *Stack {

@@ -1,7 +1,6 @@
 package compose
 
 import (
-	"cmp"
 	"fmt"
 	"path"
 	"slices"
@@ -28,7 +27,7 @@ func (f hostFolder) overlaps(other hostFolder) bool {
 
 // noteHostBind has the nodes create an absolute source where Compose would, and adds it to a.hostFolders.
 func (a *adapter) noteHostBind(name string, entry any, at []string) {
-	if !a.Behavior.CreatesHostFolders {
+	if !a.IsComposeMode {
 		return
 	}
 
@@ -44,20 +43,11 @@ func (a *adapter) noteHostBind(name string, entry any, at []string) {
 	_, isShort := entry.(string)
 	creates := mappingAt(mappingOf(entry), "bind")["create_host_path"]
 	if (isShort || creates == true) && !strings.HasSuffix(source, ".sock") && source != "/etc/localtime" {
-		a.add(name, func(t *swarm.TaskSpec) { createSource(t.ContainerSpec.Mounts, v.Target) })
+		a.extrasOf(name).createsSource[path.Clean(v.Target)] = true
 	}
 
 	if creates != false && !cluster.IsSystemPath(source) && !a.isGlobal(name) {
 		a.hostFolders = append(a.hostFolders, hostFolder{service: name, path: source, isWritten: !v.ReadOnly})
-	}
-}
-
-func createSource(mounts []mount.Mount, target string) {
-	for i, m := range mounts {
-		if m.Type == mount.TypeBind && path.Clean(m.Target) == path.Clean(target) {
-			mounts[i].BindOptions = cmp.Or(m.BindOptions, &mount.BindOptions{})
-			mounts[i].BindOptions.CreateMountpoint = true
-		}
 	}
 }
 
@@ -74,7 +64,7 @@ func (s *Stack) addAnchors(name string, spec *swarm.ServiceSpec) {
 		for _, own := range a.hostFolders {
 			switch {
 			case !written.isWritten || own.service != name || !own.overlaps(written):
-			case (own.isVolume || written.isVolume) && a.runsWithoutAnchor(own, anchor):
+			case (own.isVolume || written.isVolume) && s.runsWithoutAnchor(own, anchor):
 				unanchored = append(unanchored, written.path)
 			default:
 				anchors = append(anchors, anchor)
@@ -84,10 +74,6 @@ func (s *Stack) addAnchors(name string, spec *swarm.ServiceSpec) {
 
 	if len(anchors) == 0 && len(unanchored) > 0 { // any anchor keeps the service on its node
 		a.warnOfUnanchoredFolder(name, spec, unanchored[0])
-	}
-	if len(anchors) == 0 ||
-		!s.Corrects(name, "stay on the node that has the bound folders, not start with empty ones elsewhere") {
-		return
 	}
 
 	c := spec.TaskTemplate.ContainerSpec

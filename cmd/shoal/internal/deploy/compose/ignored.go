@@ -67,8 +67,8 @@ func (a *adapter) checkKeys(name string) {
 			case reason != "":
 				a.refuse(fmt.Sprintf("services.%s.%s is refused: %s", name, key, reason), name, key)
 				delete(s, key)
-			case key == "links", key == "security_opt", key == "pull_policy": // see applyReading
-			case key == "develop" && a.Behavior.IsComposeMode: // `docker compose up` passes over it too
+			case key == "links", key == "security_opt", key == "pull_policy": // see applyMode
+			case key == "develop" && a.IsComposeMode: // `docker compose up` passes over it too
 			case ignoredKeys[key] != "":
 				a.warnIgnored(ignoredKeys[key], "services", name, key)
 			case slices.Contains(types.UnsupportedProperties, key), slices.Contains(composeOnlyKeys, key):
@@ -99,7 +99,7 @@ func (a *adapter) checkKeys(name string) {
 		}
 
 		check := mappingAt(s, "healthcheck")
-		if a.Behavior.ObeysComposeKeys && castValue(check["disable"], asBool) == true {
+		if a.IsComposeMode && castValue(check["disable"], asBool) == true {
 			delete(check, "test") // as when an override file turns the check off; docker/cli would refuse the two
 		}
 
@@ -114,7 +114,7 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 		_, options, _ := strings.Cut(short, ":"+volume.Target+":")
 		for option := range strings.SplitSeq(options, ",") {
 			// SELinux's labels matter only for a path of the node.
-			isMoot := strings.EqualFold(option, "z") && a.Behavior.IsComposeMode &&
+			isMoot := strings.EqualFold(option, "z") && a.IsComposeMode &&
 				(volume.Type != "bind" || a.isCopied(entry))
 			switch {
 			case meansReadOnly(option) && !volume.ReadOnly:
@@ -134,7 +134,7 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 		for _, key := range slices.Sorted(maps.Keys(options)) {
 			at := slices.Concat(path, []string{kind, key})
 			switch {
-			case key == "create_host_path" && (options[key] == false || a.Behavior.CreatesHostFolders):
+			case key == "create_host_path" && (options[key] == false || a.IsComposeMode):
 			case key == "create_host_path":
 				a.warnIgnored(fmt.Sprintf("create %v on every node that may run the service", mount["source"]), at...)
 			case meansReadOnly(key) && !isFalse(a.text(options[key])) && a.text(mount["read_only"]) != "true":
@@ -185,9 +185,9 @@ func (a *adapter) checkObjectKeys(f map[string]any) {
 		}
 
 		device := a.findBoundFolder(mappingAt(f, "volumes", name))
-		if device != "" && !a.Behavior.CopiesRelativeSources {
+		if device != "" && !a.IsComposeMode {
 			msg := fmt.Sprintf("volumes.%s: the nodes will not find the device %s: give its full path there, or %s",
-				name, device, switchReading)
+				name, device, switchMode)
 			a.record(finding{text: msg}, a.sources, "volumes", name, "driver_opts", "device")
 		}
 	}

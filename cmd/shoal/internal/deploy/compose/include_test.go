@@ -296,7 +296,7 @@ func TestFindingsInIncludedAndExtendedFiles(t *testing.T) {
 			"1.yaml:2: warning: include: a later entry also has a service b"},
 	} {
 		writeProject(t, "-- 1.yaml --\n"+c.first+"\n-- lib/b.yaml --\n"+c.second+"\n-- lib/b.env --\n-- 1.env --\n")
-		_, found, err := validate("s", Options{Files: []string{"1.yaml"}, Behavior: ReadingCompose.Behavior()})
+		_, found, err := validate("s", Options{Files: []string{"1.yaml"}, IsComposeMode: true})
 		want := strings.Split(c.want, "\n")
 		ok := err == nil && len(found) == len(want)
 		for i := range found {
@@ -355,7 +355,7 @@ networks: {default: {driver: bridge, ipam: {config: [{subnet: 10.1.0.0/24, aux_a
 
 		bundle.Files = bundle.Attachments[:1]
 		opts := bundle.Options()
-		opts.Behavior = ReadingCompose.Behavior()
+		opts.IsComposeMode = true
 		stack, found, err := validate("s", opts)
 		if err != nil || stack == nil && len(found) == 0 {
 			t.Fatalf("got neither a stack nor a finding, but %v", err)

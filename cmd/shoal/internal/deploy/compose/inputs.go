@@ -112,7 +112,7 @@ func (a *adapter) listInputVariables() []cluster.InputVariable {
 
 // isAutomatic reports whether Shoal sets a variable itself.
 func (a *adapter) isAutomatic(name string) bool {
-	return name == envCommit || (name == envProjectName && a.Behavior.IsComposeMode)
+	return name == envCommit || (name == envProjectName && a.IsComposeMode)
 }
 
 // listMissingVariables returns the sorted names that have neither a value nor a default.

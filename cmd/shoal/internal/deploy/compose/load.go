@@ -11,6 +11,7 @@ import (
 	"github.com/docker/cli/cli/compose/loader"
 	"github.com/docker/cli/cli/compose/schema"
 	"github.com/docker/cli/cli/compose/types"
+	"github.com/moby/moby/api/types/mount"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -29,8 +30,8 @@ type Options struct {
 	Env               map[string]string // variables, which override those of the .env file
 	SkipInterpolation bool
 	Build             bool // also build the services that name an image
-	// Behavior decides what the keys mean. The zero value reads them as `docker stack deploy` does.
-	Behavior cluster.Behavior
+	// IsComposeMode reads the keys as Compose does, and not as `docker stack deploy` does.
+	IsComposeMode bool
 	// DefersUnnamed holds back the findings about what Named does not use. The caller must then pass the services that
 	// it deploys to [Stack.CheckServices].
 	DefersUnnamed bool
@@ -40,8 +41,8 @@ type Options struct {
 	Edge func() *cluster.EdgeSpec
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.
 	IsDeployed func(service string) bool
-	// Running is nil for a stack that is not deployed.
-	Running *Running
+	// DeployedMounts, if set, returns the mounts that a service has now, by its full name.
+	DeployedMounts func(service string) []mount.Mount
 	// AllowsIdleRestrictions only warns of a restriction without effect, for files that are not deployed anew.
 	AllowsIdleRestrictions bool
 	// EnvFiles, if not nil, replaces the .env file. Later files override earlier ones.
@@ -72,7 +73,7 @@ type Options struct {
 // found without a swarm.
 func Load(name string, opts Options, w io.Writer) (*Stack, error) {
 	stack, found, err := validate(name, opts)
-	if opts.Behavior.IsComposeMode {
+	if opts.IsComposeMode {
 		found = groupWarnings(found)
 	}
 	return stack, cmp.Or(err, report(found, w))

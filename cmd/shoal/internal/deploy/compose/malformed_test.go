@@ -36,7 +36,7 @@ func TestValuesOfAnyTypeCauseNoPanic(t *testing.T) {
 		}()
 
 		opts := (&Bundle{files[:1], files[1:]}).Options()
-		opts.Behavior = ReadingCompose.Behavior()
+		opts.IsComposeMode = true
 		if _, err := readFiles(opts); err != nil {
 			t.Fatal(err)
 		}

@@ -23,17 +23,17 @@ func (a *adapter) convertNetworkMode(name string) {
 
 	mode := a.text(values[len(values)-1])
 	switch {
-	case mode == "none" && a.corrects(name, "reach no network"):
+	case !a.IsComposeMode && (mode == "none" || namesContainer(mode)):
+		a.warnIgnored("the tasks keep their own network and outbound access: "+switchMode,
+			"services", name, "network_mode")
+		return
+	case mode == "none":
 		a.isolate(name)
 		return
-	case namesContainer(mode) && a.corrects(name, "run only inside the network of "+mode):
+	case namesContainer(mode):
 		a.refuseOwnNetworks(name, mode)
 		a.setContainerLabel(name, cluster.LabelNetworkOf, a.tie(name, "network_mode", mode))
 		a.extrasOf(name).joinsNetwork = true
-		return
-	case mode == "none", namesContainer(mode):
-		a.warnIgnored("the tasks keep their own network and outbound access: "+switchReading+
-			" --accept-corrections="+cluster.Corrections, "services", name, "network_mode")
 		return
 	}
 
@@ -70,7 +70,7 @@ func (a *adapter) convertFixedAddresses(name string) {
 	for s := range a.definitions(name) {
 		for key := range mappingAt(s, "networks") {
 			network := mappingAt(s, "networks", key)
-			if v := network["ipv4_address"]; v != nil && a.corrects(name, "have a fixed address, and one task at a time") {
+			if v := network["ipv4_address"]; v != nil && a.IsComposeMode {
 				a.checkFixedAddress(name, key, a.text(v))
 				setEntry(network, "driver_opts", cluster.OptionAddress, a.text(v))
 				delete(network, "ipv4_address")

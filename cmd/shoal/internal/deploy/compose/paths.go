@@ -82,7 +82,7 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 	for name := range mappingAt(doc, "volumes") {
 		// Other modes send the path as it is written, and refuse a change of a volume's options.
 		volume := mappingAt(doc, "volumes", name)
-		if a.Behavior.CopiesRelativeSources && a.findBoundFolder(volume) != "" {
+		if a.IsComposeMode && a.findBoundFolder(volume) != "" {
 			rebase(volume["driver_opts"], "device")
 		}
 	}

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"shoal.dev/shoal/internal/cluster"
 )
 
 // PermissionsKey is the top-level key that sets the modes and owners of the project's files. Compose ignores it.
@@ -52,10 +50,8 @@ func (a *adapter) readPermissions() {
 		case section == nil:
 		case mappingOf(section) == nil:
 			note(true, `it must be a mapping, such as {./server.key: {mode: "0600"}}`)
-		case !a.Behavior.IsComposeMode:
-			note(false, "it is ignored: "+switchReading)
-		case !a.Behavior.KeepsFileModes:
-			note(false, "it is ignored: deploy once with --accept-corrections="+cluster.BehaviorVersion)
+		case !a.IsComposeMode:
+			note(false, "it is ignored: "+switchMode)
 		}
 
 		for _, name := range slices.Sorted(maps.Keys(mappingOf(section))) {

@@ -15,7 +15,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/preview"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -127,7 +126,7 @@ func (s *Stack) FitPreview(note func(service, change string)) {
 
 	s.fitNetworks(ownName)
 
-	egress := "public" // a manager of 0.4.0 does not say what it allows, so assume its default
+	egress := "public" // the default, where no policy says what is allowed
 	if p.HasData() {
 		egress = "none"
 	}
@@ -158,7 +157,7 @@ func (s *Stack) FitPreview(note func(service, change string)) {
 			lost = append(lost, "secrets' values")
 		}
 
-		lost = append(lost, fitTimeZone(p, c)...)
+		lost = append(lost, fitTimeZone(c)...)
 		lost = append(lost, fitVolumes(&p.Preview, c)...)
 		if len(lost) > 0 {
 			note(spec.Name, "without production's "+text.List(slices.Compact(lost)))
@@ -221,10 +220,9 @@ func (s *Stack) attachOwnNetworks(t *swarm.TaskSpec, ownName func(string) string
 }
 
 // fitTimeZone removes the mounts of the time zone that a preview may not have, and names what is lost by that.
-func fitTimeZone(p *shoalapi.Preview, c *swarm.ContainerSpec) (lost []string) {
+func fitTimeZone(c *swarm.ContainerSpec) (lost []string) {
 	isRefused := func(m mount.Mount) bool {
-		isAllowed := p.MountsTimeZone && cluster.OnlyReadsTimeZone(m)
-		return m.Type == mount.TypeBind && slices.Contains(timeZonePaths, m.Source) && !isAllowed
+		return m.Type == mount.TypeBind && slices.Contains(timeZonePaths, m.Source) && !cluster.OnlyReadsTimeZone(m)
 	}
 	if !slices.ContainsFunc(c.Mounts, isRefused) {
 		return nil

@@ -25,7 +25,7 @@ services:
     command: serve --url https://production.test
     pre_start: [{command: "warm production.test"}]
     environment: {COOKIE: .production.test, API: "api-${SHOAL_PREVIEW}.${SHOAL_PREVIEW_DOMAIN}"}
-    volumes: ["/etc/localtime:/production:ro"]
+    volumes: ["/etc/localtime:/production"]
     deploy: {labels: {shoal.http: production.test/api, shoal.canary: "1"}}
   web:
     image: a
@@ -54,7 +54,7 @@ MODE=production
 -- web.env.preview --
 MODE=trial`)
 
-	s, err := Load(p.ID, Options{Files: files, Behavior: ReadingCompose.Behavior(), Preview: p}, io.Discard)
+	s, err := Load(p.ID, Options{Files: files, IsComposeMode: true, Preview: p}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func fitOneService(t *testing.T, settings, egress string) map[string]string {
 	p := &shoalapi.Preview{Preview: cluster.Preview{ID: "s--a", Parent: "s", Name: "a", Domain: "p.test"}}
 	p.Egress = egress
 	files := writeProject(t, "-- 1.yaml --\nservices: {web: {image: a, "+settings+"}}")
-	s, err := Load(p.ID, Options{Files: files, Behavior: ReadingCompose.Behavior(), Preview: p}, io.Discard)
+	s, err := Load(p.ID, Options{Files: files, IsComposeMode: true, Preview: p}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,17 +91,14 @@ func fitOneService(t *testing.T, settings, egress string) map[string]string {
 }
 
 func TestPreviewKeepsTheTimeZoneThatItMayMount(t *testing.T) {
-	for isAllowed, want := range map[bool]int{false: 0, true: 1} {
-		c := &swarm.ContainerSpec{Mounts: []mount.Mount{
-			{Type: mount.TypeBind, Source: "/etc/localtime"},
-			{Type: mount.TypeBind, Source: "/etc/timezone", ReadOnly: true},
-			{Type: mount.TypeBind, Source: "/usr/share/zoneinfo", ReadOnly: true},
-		}}
+	c := &swarm.ContainerSpec{Mounts: []mount.Mount{
+		{Type: mount.TypeBind, Source: "/etc/localtime"},
+		{Type: mount.TypeBind, Source: "/etc/timezone", ReadOnly: true},
+		{Type: mount.TypeBind, Source: "/usr/share/zoneinfo", ReadOnly: true},
+	}}
 
-		lost := fitTimeZone(&shoalapi.Preview{MountsTimeZone: isAllowed}, c)
-		if len(c.Mounts) != want || len(lost) != 1 {
-			t.Errorf("allowed %t: got %v, lost %q; want %d mounts and one loss", isAllowed, c.Mounts, lost, want)
-		}
+	if lost := fitTimeZone(c); len(c.Mounts) != 1 || len(lost) != 1 {
+		t.Errorf("got %v, lost %q; want one mount and one loss", c.Mounts, lost)
 	}
 }
 
@@ -161,7 +158,7 @@ secrets: {key: {file: test.key}}
 -- .env.preview --
 A=b`)
 
-	s, err := Load(p.ID, Options{Files: files, Behavior: ReadingCompose.Behavior(), Preview: p}, io.Discard)
+	s, err := Load(p.ID, Options{Files: files, IsComposeMode: true, Preview: p}, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func FindProject(opts *Options, name string) (string, error) {
 
 	a := newAdapter(*opts, dir)
 	a.readDotEnv() // Load reports an error in it that does not concern the name
-	name = cmp.Or(name, a.dotEnv[envProjectName], cmp.Or(a.invalidEnv, &invalidEnvFile{}).stack)
+	name = cmp.Or(name, a.dotEnv[envProjectName])
 	if name != "" {
 		return name, checkStackName(name, name)
 	}

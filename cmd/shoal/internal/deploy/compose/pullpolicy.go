@@ -33,11 +33,11 @@ func (a *adapter) readPullPolicy(name string) {
 	section.PullPolicy = policy
 
 	isBuilt := !section.IsIgnored
-	mayPull := isBuilt && a.Behavior.ObeysComposeKeys && section.NamesRegistryImage()
+	mayPull := isBuilt && a.IsComposeMode && section.NamesRegistryImage()
 	interval, isPeriodic := pullInterval(policy)
 	ignore := func(consequence string) { a.warnIgnored(consequence, "services", name, "pull_policy") }
 	switch _, err := timespec.Duration(interval); {
-	case a.Behavior.ObeysComposeKeys && (policy == "missing" || policy == "if_not_present"),
+	case a.IsComposeMode && (policy == "missing" || policy == "if_not_present"),
 		isBuilt && section.ForbidsPull(): // as a deploy does anyway
 	case mayPull && policy == "always": // the deploy obeys it
 	case !isPeriodic:
@@ -45,8 +45,8 @@ func (a *adapter) readPullPolicy(name string) {
 			"only daily, weekly and every_… turn on automatic image updates; for a newer image now, deploy with --pull")
 	case hasLabel:
 		ignore("the label " + cluster.LabelImageCheck + " decides")
-	case !a.Behavior.ObeysComposeKeys:
-		ignore(fmt.Sprintf("set %s=%s under deploy.labels, or %s", cluster.LabelImageCheck, interval, switchReading))
+	case !a.IsComposeMode:
+		ignore(fmt.Sprintf("set %s=%s under deploy.labels, or %s", cluster.LabelImageCheck, interval, switchMode))
 	case err != nil:
 		a.refuse(fmt.Sprintf("services.%s.pull_policy: %q has no interval: write one as in every_12h", name, policy),
 			name, "pull_policy")

@@ -63,7 +63,7 @@ type example struct {
 	text, support string
 	place         []string
 	keys          map[string]any
-	reading       Reading
+	reading       Mode
 }
 
 var exampleRow = regexp.MustCompile("^\\| `([^`]+)` \\| ([a-z ]+) \\| ([a-z ]+) \\|")
@@ -83,7 +83,7 @@ func readExamples(t *testing.T) (all []example) {
 		if m == nil {
 			t.Fatalf("got the row %q, want a column for each mode", line)
 		}
-		for i, mode := range []Reading{ReadingCompose, ReadingSwarm} {
+		for i, mode := range []Mode{ModeCompose, ModeSwarm} {
 			name := fmt.Sprintf("%s (mode %s)", m[1], mode)
 			all = append(all, example{name, m[2+i], place, parseMapping(t, "{"+m[1]+"}"), mode})
 		}
@@ -188,8 +188,8 @@ func (e example) load(t *testing.T) (string, []finding) {
 	maps.Copy(parent, e.keys)
 
 	name, opts := anyStack, optionsFor(t, file)
-	opts.Behavior = e.reading.Behavior()
-	if e.reading == ReadingCompose { // `shoal deploy` also builds, and takes the stack's name from the project
+	opts.IsComposeMode = e.reading == ModeCompose
+	if e.reading == ModeCompose { // `shoal deploy` also builds, and takes the stack's name from the project
 		project, err := FindProject(&opts, "")
 		if err != nil {
 			t.Fatal(err)

@@ -28,7 +28,7 @@ func (a *adapter) checkReferenceKeys(service, section string, references any) {
 			}
 
 			path := []string{"services", service, section, strconv.Itoa(i), key}
-			if a.Behavior.RefusesUnknownKeys {
+			if a.IsComposeMode {
 				a.refuse(fmt.Sprintf("%s is an unknown key: %s", strings.Join(path, "."), advice), path[1:]...)
 			} else {
 				a.warnIgnored(advice, path...)

@@ -3,8 +3,6 @@ package compose
 import (
 	"strings"
 	"testing"
-
-	"shoal.dev/shoal/internal/cluster"
 )
 
 func TestUnknownKeysOfReferences(t *testing.T) {
@@ -16,9 +14,8 @@ func TestUnknownKeysOfReferences(t *testing.T) {
 			opts Options
 			want string
 		}{
-			{Options{Files: files, Behavior: ReadingCompose.Behavior()}, "error"},
-			{Options{Files: files, Behavior: cluster.BehaviorAt("0.4")}, "warning"},
-			{Options{Files: files, Behavior: ReadingSwarm.Behavior()}, "warning"},
+			{Options{Files: files, IsComposeMode: true}, "error"},
+			{Options{Files: files}, "warning"},
 		} {
 			var out strings.Builder
 			_, count, err := PrintFindings(&out, "shop", c.opts)

@@ -24,32 +24,7 @@ import (
 
 // refuseIdleRestriction records an error about the restriction at path, or a warning if the options allow it.
 func (a *adapter) refuseIdleRestriction(problem string, path ...string) {
-	a.record(finding{text: problem, fatal: !a.AllowsIdleRestrictions, isIdle: true}, a.sources, path...)
-}
-
-// ListIdleRestrictions returns the restrictions without effect in a revision's files, each as FILE:LINE: PROBLEM, and
-// reports whether the files could be loaded. opts come from [Reread].
-func ListIdleRestrictions(stack string, opts Options) (problems []string, isLoaded bool) {
-	var missing []string
-	opts.OnMissingVariables = func(names []string) { missing = names }
-	loaded, found, _ := validate(stack, opts) // after an error, nothing is loaded
-
-	// Without the values that only the client had, the files do not load. "1" passes as a text, a tag and a number.
-	missing = slices.DeleteFunc(missing, func(name string) bool { return slices.Contains(opts.rereads.Unset, name) })
-	if len(missing) > 0 {
-		opts.Env = map[string]string{}
-		for _, name := range missing {
-			opts.Env[name] = "1"
-		}
-		loaded, found, _ = validate(stack, opts)
-	}
-
-	for _, f := range found {
-		if f.isIdle {
-			problems = append(problems, fmt.Sprintf("%s:%d: %s", f.file, f.line, f.text))
-		}
-	}
-	return problems, loaded != nil
+	a.record(finding{text: problem, fatal: !a.AllowsIdleRestrictions}, a.sources, path...)
 }
 
 // checkRestrictions refuses the labels and bind addresses of a service that leave it more open than they say.

@@ -56,7 +56,7 @@ func TestRestrictionsWithoutEffectAreRefused(t *testing.T) {
 		{bridge("driver: bridge, internal: true, ", "enable_ip_masquerade: 'false'"), ""},
 	} {
 		o := Options{Files: writeFiles(t, nil, "services:\n  web:\n    image: x\n"+c.rest)}
-		o.Behavior = ReadingCompose.Behavior()
+		o.IsComposeMode = true
 		_, err := Load("shop", o, io.Discard)
 		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got the error %v, want %q", c.rest, err, c.want)
@@ -71,7 +71,7 @@ func TestRestrictionsWithoutEffectAreRefused(t *testing.T) {
 
 func TestWarningsNameWhatStaysOpen(t *testing.T) {
 	for rest, want := range map[string]string{
-		"network_mode: none": "keep their own network and outbound access: deploy with --reading compose",
+		"network_mode: none": "keep their own network and outbound access: deploy with --mode compose",
 		"deploy: {labels: {shoal.http: a.test}}, labels: [traefik.http.routers.r.middlewares=sso@docker]": "without " +
 			`the middlewares "sso@docker"`,
 	} {
@@ -88,7 +88,7 @@ func checkWarning(t *testing.T, services, want string) {
 	t.Helper()
 
 	var out strings.Builder
-	o := Options{Files: writeFiles(t, nil, "services: {"+services+"}"), Behavior: ReadingCompose.Behavior()}
+	o := Options{Files: writeFiles(t, nil, "services: {"+services+"}"), IsComposeMode: true}
 	_, err := Load("shop", o, &out)
 	if got := out.String(); err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
 		t.Errorf("%s: got %q and the error %v, want the warning %q", services, got, err, want)

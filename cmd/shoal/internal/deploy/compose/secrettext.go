@@ -24,18 +24,16 @@ func PlainText(data []byte) []byte {
 func (s *Stack) CleanSecretVariables() error {
 	for i := range s.Secrets {
 		secret := &s.Secrets[i]
-		variable, services, isFile := s.findSecretUses(secret.Name)
+		variable, isFile := s.findSecretUses(secret.Name)
 		if variable == "" {
 			continue
 		}
 
-		plain := PlainText(secret.Data)
-		neverWorked := bytes.IndexByte(secret.Data, 0) >= 0
-		for _, service := range services {
-			if !isFile && !bytes.Equal(plain, secret.Data) &&
-				(neverWorked || s.Corrects(service, "get secret "+secret.Name+" without its CR or byte order mark")) {
-				secret.Data = plain
-			}
+		// The mode swarm keeps a value as it is, unless no variable could hold it.
+		isUnusable := bytes.IndexByte(secret.Data, 0) >= 0
+		keepsContent := secret.Data == nil
+		if !isFile && !keepsContent && (s.IsComposeMode() || isUnusable) {
+			secret.Data = PlainText(secret.Data)
 		}
 
 		if _, err := cluster.VariableValue(variable, secret.Data); err != nil {
@@ -45,18 +43,18 @@ func (s *Stack) CleanSecretVariables() error {
 	return nil
 }
 
-// findSecretUses returns a variable that a secret sets, the services that get it so, and whether any gets a file.
-func (s *Stack) findSecretUses(secret string) (variable string, services []string, isFile bool) {
+// findSecretUses returns a variable that a secret sets, and whether any service gets a file.
+func (s *Stack) findSecretUses(secret string) (variable string, isFile bool) {
 	for _, svc := range s.config.Services { // also those that the deploy leaves out
 		for _, ref := range svc.Secrets {
 			switch name, isVariable := strings.CutPrefix(ref.Target, "env:"); {
 			case cmp.Or(s.config.Secrets[ref.Source].Name, s.namespace.Scope(ref.Source)) != secret:
 			case isVariable:
-				variable, services = name, append(services, svc.Name)
+				variable = name
 			default:
 				isFile = true
 			}
 		}
 	}
-	return variable, services, isFile
+	return variable, isFile
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 // readSecurityOptions turns security_opt into the service's privileges.
@@ -17,8 +19,8 @@ func (a *adapter) readSecurityOptions(name string) {
 	if !a.hasKey(name, "security_opt") {
 		return
 	}
-	if !a.Behavior.ObeysComposeKeys {
-		a.warnIgnored("the tasks run with the default options: "+switchReading, "services", name, "security_opt")
+	if !a.IsComposeMode {
+		a.warnIgnored("the tasks run with the default options: "+switchMode, "services", name, "security_opt")
 		return
 	}
 
@@ -86,7 +88,7 @@ func (a *adapter) readSeccompProfile(path string) (*swarm.SeccompOpts, error) {
 	}
 
 	var profile bytes.Buffer
-	if err := json.Compact(&profile, bytes.TrimPrefix(text, []byte("\ufeff"))); err != nil {
+	if err := json.Compact(&profile, textfile.ToUTF8(text)); err != nil {
 		return nil, fmt.Errorf("the file is not JSON: %w", err)
 	}
 	return &swarm.SeccompOpts{Mode: swarm.SeccompModeCustom, Profile: profile.Bytes()}, nil

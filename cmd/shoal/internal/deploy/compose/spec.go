@@ -79,15 +79,13 @@ func (a *adapter) dropProjectName(file *sourceFile) {
 		return
 	}
 
-	// Earlier versions also dropped the name of an external volume. Their stacks may have data under its key by now.
-	keepsExternalNames := a.Behavior.KeepsExternalNames
-
 	dropKeys(f, "name")
 	for _, kind := range objectSections {
 		all, _ := f[kind].(map[string]any)
 		for key, v := range all {
 			o, _ := v.(map[string]any)
-			isKept := keepsExternalNames && o["external"] == true
+			// In the mode swarm, a stack may have data under the key of an external volume.
+			isKept := a.IsComposeMode && o["external"] == true
 			if isKept || o["name"] != fmt.Sprintf("%v_%s", project, key) {
 				continue
 			}

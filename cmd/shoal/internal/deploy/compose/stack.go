@@ -369,11 +369,11 @@ func (s *Stack) addService(name string) error {
 
 // validateSpec checks a service as the manager will, once the deploy has labeled it with its compatibility mode.
 func (s *Stack) validateSpec(spec swarm.ServiceSpec) error {
-	if s.Behavior().AllowsDottedNames {
+	if s.IsComposeMode() {
 		spec.Labels = maps.Clone(spec.Labels)
-		spec.Labels[cluster.LabelReading] = string(ReadingCompose)
+		spec.Labels[cluster.LabelReading] = string(ModeCompose)
 	} else if strings.Contains(s.namespace.Descope(spec.Name), ".") {
-		return errors.New("name must be valid as a DNS name component: remove the dot, or " + switchReading)
+		return errors.New("name must be valid as a DNS name component: remove the dot, or " + switchMode)
 	}
 	return cmp.Or(cluster.ValidateServiceSpec(spec), doors.CheckSignIn(nil, nil, &spec))
 }
@@ -443,7 +443,7 @@ func (s *Stack) convertService(svc types.ServiceConfig) (swarm.ServiceSpec, erro
 	s.adapter.extrasOf(svc.Name).apply(&spec.TaskTemplate)
 	s.adapter.rootBindSources(svc.Name, spec.TaskTemplate.ContainerSpec)
 	s.addAnchors(svc.Name, &spec)
-	s.keepBracesAsText(svc.Name, &spec)
+	s.keepBracesAsText(&spec)
 
 	// docker/cli orders the targets of one source at random, which would replace the tasks at every deploy.
 	c := spec.TaskTemplate.ContainerSpec

@@ -9,21 +9,13 @@ import (
 	"strings"
 
 	"github.com/docker/go-units"
-	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
 )
 
 // defaultTmpfsOptions lists the options that every tmpfs mount has anyway.
 var defaultTmpfsOptions = []string{"", "rw", "noexec", "nosuid", "nodev"}
 
-// worldWritableOptions lists the spellings of the option that the deploy applies; see [Stack.IsWorldWritable].
+// worldWritableOptions lists the spellings of an option that only the mode compose obeys.
 var worldWritableOptions = []string{"mode=1777", "mode=01777"}
-
-// IsWorldWritable reports whether an entry of a service's `tmpfs` has mode=1777 for the target. The service's spec
-// lacks that mode, since only a deploy can tell whether it would replace the tasks of an unchanged file.
-func (s *Stack) IsWorldWritable(service, target string) bool {
-	return s.adapter.extrasOf(service).worldWritable[target]
-}
 
 var furtherTmpfsOption = regexp.MustCompile(`^(exec|[ug]id=\d{1,9})$`)
 
@@ -35,9 +27,9 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 	}
 
 	addMount := func(entry string, path ...string) {
-		volume, unsupported := parseTmpfs(entry)
+		volume, unsupported := a.parseTmpfs(entry)
 		supported := "size, mode and ro"
-		if a.Behavior.ObeysComposeKeys {
+		if a.IsComposeMode {
 			supported = "size, mode, ro, exec, uid and gid"
 			unsupported = slices.DeleteFunc(unsupported, func(o string) bool { return a.addTmpfsOption(name, volume, o) })
 		}
@@ -47,11 +39,6 @@ func (a *adapter) convertTmpfs(name string, s map[string]any) {
 		}
 
 		a.convertTmpfsOptions(volume, path...)
-		target, options, _ := strings.Cut(entry, ":")
-		a.extrasOf(name).worldWritable[target] = slices.ContainsFunc(strings.Split(options, ","), func(o string) bool {
-			return slices.Contains(worldWritableOptions, o)
-		})
-
 		if list, ok := s["volumes"].([]any); ok || s["volumes"] == nil { // the loader rejects anything else
 			s["volumes"] = append(list, volume)
 		}
@@ -76,15 +63,8 @@ func (a *adapter) addTmpfsOption(name string, volume map[string]any, option stri
 		return false
 	}
 
-	a.add(name, func(t *swarm.TaskSpec) {
-		for i, m := range t.ContainerSpec.Mounts {
-			if m.Type == mount.TypeTmpfs && m.Target == volume["target"] {
-				o := cmp.Or(m.TmpfsOptions, &mount.TmpfsOptions{})
-				o.Options = append(o.Options, strings.Split(option, "="))
-				t.ContainerSpec.Mounts[i].TmpfsOptions = o
-			}
-		}
-	})
+	target, options := volume["target"].(string), a.extrasOf(name).tmpfsOptions
+	options[target] = append(options[target], strings.Split(option, "="))
 	return true
 }
 
@@ -123,12 +103,13 @@ func asList(v any) []any {
 
 // parseTmpfs turns TARGET[:OPTION[,OPTION...]] into a volume in long form. It also returns the options that this
 // cannot express.
-func parseTmpfs(entry string) (volume map[string]any, unsupported []string) {
+func (a *adapter) parseTmpfs(entry string) (volume map[string]any, unsupported []string) {
 	target, options, _ := strings.Cut(entry, ":")
 	volume = map[string]any{"type": "tmpfs", "target": target}
 	for o := range strings.SplitSeq(options, ",") {
 		switch key, value, _ := strings.Cut(o, "="); {
-		case slices.Contains(defaultTmpfsOptions, o), slices.Contains(worldWritableOptions, o), o == "size=":
+		case slices.Contains(defaultTmpfsOptions, o), o == "size=":
+		case slices.Contains(worldWritableOptions, o) && !a.IsComposeMode:
 		case o == "ro":
 			volume["read_only"] = true
 		case key == "size", key == "mode":

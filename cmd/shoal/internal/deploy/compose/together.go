@@ -64,13 +64,16 @@ func (a *adapter) isGlobal(name string) bool {
 
 // convertNamespaces reads pid and ipc where they name another service.
 func (a *adapter) convertNamespaces(name string) {
-	if pid, _ := a.lastValue(name, "pid").(string); namesContainer(pid) && a.corrects(name, "share another's processes") {
+	if !a.IsComposeMode {
+		return
+	}
+
+	if pid, _ := a.lastValue(name, "pid").(string); namesContainer(pid) {
 		a.takeKey(name, "pid")
 		a.setContainerLabel(name, cluster.LabelPIDOf, a.tie(name, "pid", pid))
 	}
 
-	ipc, _ := a.lastValue(name, "ipc").(string)
-	if namesContainer(ipc) && a.corrects(name, "share another's memory (here that is refused)") {
+	if ipc, _ := a.lastValue(name, "ipc").(string); namesContainer(ipc) {
 		a.takeKey(name, "ipc")
 		a.refuse(fmt.Sprintf("services.%s.ipc: a task cannot share the memory of %s: remove the key, and mount one "+
 			"volume at /dev/shm in both", name, ipc), name, "ipc")
@@ -80,18 +83,11 @@ func (a *adapter) convertNamespaces(name string) {
 // convertVolumesFrom gives a service the mounts that the files name for those in its volumes_from. Only the swarm knows
 // the volumes of their images, so a label asks for those. It returns the entries of that label.
 func (a *adapter) convertVolumesFrom(name string) []string {
-	if !a.Behavior.ObeysComposeKeys || !a.hasKey(name, "volumes_from") {
+	if !a.IsComposeMode || !a.hasKey(name, "volumes_from") {
 		return a.extrasOf(name).volumesFrom
 	}
 
 	e, entries := a.extrasOf(name), a.takeList(name, "volumes_from")
-	if !a.Behavior.SharesVolumesFrom {
-		a.refuse(fmt.Sprintf(
-			"services.%s.volumes_from needs the behavior changes of %s: deploy with --accept-corrections=%[2]s",
-			name, cluster.Corrections), name, "volumes_from")
-		return nil
-	}
-
 	for _, entry := range slices.Backward(entries) { // the last one wins
 		from, isReadOnly := strings.CutSuffix(strings.TrimSuffix(a.text(entry), ":rw"), ":ro")
 		if !namesContainer(from) {
@@ -177,10 +173,9 @@ func (a *adapter) labelCompanions() {
 		}
 	}
 
-	if reader := a.findSocketReader(); reader != "" {
+	if reader := a.findSocketReader(); reader != "" && a.IsComposeMode {
 		for _, name := range a.serviceNames() {
-			if name != reader && a.followsReader(name, reader) &&
-				a.corrects(name, "run on one node with "+reader+", which reads the Docker socket") {
+			if name != reader && a.followsReader(name, reader) {
 				merge(name, reader)
 			}
 		}

@@ -38,14 +38,11 @@ func TestKeysForOneHost(t *testing.T) {
 	} {
 		files := writeProject(t, fmt.Sprintf("-- 1.yaml --\nservices: {a: {image: x, %s}, b: {image: x, %s}}\n"+
 			"networks: {lan: {ipam: {config: [{subnet: 10.1.0.0/24}]}}}\n", c.a, c.b))
-		opts := Options{Files: files, Behavior: ReadingCompose.Behavior(), Env: map[string]string{"HOME": "/me"}}
+		opts := Options{Files: files, IsComposeMode: true, Env: map[string]string{"HOME": "/me"}}
 
 		var out strings.Builder
 		s, err := Load("s", opts, &out)
 		if err == nil {
-			for _, add := range s.Additions("a") {
-				add(&s.Services[0].TaskTemplate)
-			}
 			err = json.NewEncoder(&out).Encode(s.Services[0])
 		}
 

@@ -67,7 +67,7 @@ func TestOperatorsVariableChoosesNothingOnThisHost(t *testing.T) {
 			}
 
 			o := Options{Files: []string{"shop/compose.yaml"}, Env: map[string]string{"CLOUD_KEY": "k"}}
-			o.Behavior = ReadingCompose.Behavior()
+			o.IsComposeMode = true
 			storeAsOperator(t, &o, "A", "harmless")
 			storeAsOperator(t, &o, "V", tt.value)
 			storeAsOperator(t, &o, "Z", "harmless")
@@ -87,7 +87,7 @@ func TestOperatorsVariableChoosesNothingOnThisHost(t *testing.T) {
 }
 
 func TestOperatorsProfileCopiesNothingFromOutside(t *testing.T) {
-	o := Options{Behavior: ReadingCompose.Behavior(), Files: writeProject(t, `-- 1.yaml --
+	o := Options{IsComposeMode: true, Files: writeProject(t, `-- 1.yaml --
 services:
   web: {image: x}
   tool: {image: x, profiles: [tools], volumes: ["..:/parent:ro"]}

@@ -27,7 +27,7 @@ func TestWhatValidateReports(t *testing.T) {
 		mounted + "[./k]":                               "must be a mapping",
 	} {
 		var out strings.Builder
-		opts := Options{Files: writeFiles(t, nil, file, "# an override\n"), Behavior: ReadingCompose.Behavior()}
+		opts := Options{Files: writeFiles(t, nil, file, "# an override\n"), IsComposeMode: true}
 		_, count, err := PrintFindings(&out, "s", opts)
 		if err != nil || !strings.Contains(out.String(), want) || count != min(len(want), 1) {
 			t.Errorf("%.120s: got %v and %q, want %q", file, err, &out, want)
@@ -40,7 +40,7 @@ func TestPermissionsOfAllFilesAreMerged(t *testing.T) {
 		"include: [db/c.yaml]\nservices: {a: {image: x, volumes: ['./db:/k']}}", PermissionsKey+": {db/k: {owner: '2:3'}}")
 
 	var out strings.Builder
-	err := PrintConfig(Options{Files: files, Behavior: ReadingCompose.Behavior()}, &out, io.Discard)
+	err := PrintConfig(Options{Files: files, IsComposeMode: true}, &out, io.Discard)
 	got := strings.Join(strings.Fields(strings.ReplaceAll(out.String(), `"`, "")), " ")
 	if want := "./db/k: mode: 0600 owner: 2:3"; err != nil || !strings.Contains(got, want) {
 		t.Errorf("got %v and %s, want %s", err, got, want)
@@ -82,7 +82,7 @@ func TestOnlyPWDSourcesCanBecomeRelative(t *testing.T) {
 	files := writeFiles(t, nil, `services: {a: {image: x, volumes: ["${PWD}/a:/a:ro", "$PWD/node:/n", "$DIR/b:/b",
   {type: bind, source: "${PWD:-.}", target: /c}]}}`)
 	dir := filepath.Dir(files[0])
-	opts := Options{Files: files, Behavior: ReadingCompose.Behavior(), Env: map[string]string{"PWD": dir, "DIR": dir}}
+	opts := Options{Files: files, IsComposeMode: true, Env: map[string]string{"PWD": dir, "DIR": dir}}
 	opts.MeansProjectPath = func(b Bind) (bool, error) { return b.Source != "node", nil }
 
 	stack, err := Load("s", opts, io.Discard)

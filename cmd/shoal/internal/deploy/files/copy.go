@@ -37,7 +37,7 @@ type Copy struct {
 	isSeed       bool // of a volume
 	isData       bool // of a seed: Git does not track it
 	uid, gid     int
-	permissions  *Permissions // see [Stack.Permissions]
+	permissions  *Permissions // nil gives every file 0644 or 0755; see isAsDeployed
 }
 
 // ownerOf returns the IDs of a service's numeric user, or root's. The node knows a name, and the image's user.

@@ -201,7 +201,7 @@ func checkReplacement(c *Choice, deployed mount.Mount) error {
 	return nil
 }
 
-// CheckBindsKept refuses to deploy relative binds as they are, by the reading swarm, where they have become volumes.
+// CheckBindsKept refuses to deploy relative binds as they are, in the mode swarm, where they have become volumes.
 func CheckBindsKept(stack Stack) error {
 	var errs []error
 	for _, b := range stack.Binds {
@@ -209,7 +209,7 @@ func CheckBindsKept(stack Stack) error {
 			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, "+
 				"which a bind would not show: name that volume, or keep the compatibility mode %s",
 				b.Service, compose.SpellPath(b.Source), m.Source,
-				compose.ReadingCompose))
+				compose.ModeCompose))
 		}
 	}
 	return errors.Join(errs...)

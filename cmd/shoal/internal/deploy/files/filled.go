@@ -140,7 +140,7 @@ func (p *planner) considerFilling(ctx context.Context, b compose.Bind, s origin)
 
 // needsFilling reports whether a source with content and a writer is to become a filled volume. It may set s.unshared.
 func (p *planner) needsFilling(ctx context.Context, binds []compose.Bind, s *origin) bool {
-	if p.stack.Corrects == nil || s.untracked != nil && !p.stack.AllowsUntracked {
+	if s.untracked != nil && !p.stack.AllowsUntracked {
 		return false
 	}
 
@@ -165,15 +165,7 @@ func (p *planner) needsFilling(ctx context.Context, binds []compose.Bind, s *ori
 		return err == nil && len(p.findWrittenData(b, l.listing)) > 0
 	}
 	mayHoldState := s.untracked != nil || p.stack.NotCode[binds[0].Source]
-	isNeeded := isShared || isFolder && mayHoldState || slices.ContainsFunc(binds, holdsData)
-	if !isNeeded {
-		return false
-	}
-
-	for _, service := range services {
-		isNeeded = p.stack.Corrects(service, "keep what is written to "+s.name+", on one node")
-	}
-	return isNeeded
+	return isShared || (isFolder && mayHoldState) || slices.ContainsFunc(binds, holdsData)
 }
 
 func (p *planner) findSpread(binds []compose.Bind) (service, reason string) {
@@ -189,9 +181,6 @@ func (p *planner) findSpread(binds []compose.Bind) (service, reason string) {
 func (p *planner) adviseOnUntracked(b compose.Bind) string {
 	if service, reason := p.findSpread(p.listBinds(b.Source)); reason != "" {
 		return "commit it; it cannot fill a volume, since " + service + " " + reason
-	}
-	if p.stack.AllowsUntracked {
-		return "also pass --accept-corrections=" + cluster.Corrections
 	}
 	return "fill a volume from it with --allow " + AllowUntracked
 }
@@ -298,7 +287,7 @@ func (p *planner) isAsDeployed(ctx context.Context, b compose.Bind, s origin) bo
 // isNewDataFile reports whether a source is an empty file that can seed a volume, as after `touch acme.json`. Git need
 // not vouch for it, since it has none of this machine's data.
 func (p *planner) isNewDataFile(b compose.Bind) bool {
-	if _, spread := p.findSpread(p.listBinds(b.Source)); p.stack.Permissions == nil || spread != "" {
+	if _, spread := p.findSpread(p.listBinds(b.Source)); spread != "" {
 		return false
 	}
 

@@ -30,7 +30,6 @@ func stackWithModes(t *testing.T, entries, bind string, settings ...compose.Perm
 	}
 
 	s := stackOf(dir, bind)
-	s.Corrects = func(string, string) bool { return true }
 	s.Permissions = NewPermissions(settings, filepath.Join(dir, "compose.yaml"), false)
 	return s
 }

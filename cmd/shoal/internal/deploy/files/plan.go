@@ -44,9 +44,7 @@ type Stack struct {
 	NotCode map[string]bool
 	// Built has the services whose images the deploy builds.
 	Built map[string]bool
-	// Corrects is [compose.Stack.Corrects]. If it is nil, no source becomes a filled volume.
-	Corrects func(service, effect string) bool
-	// Permissions is nil for a stack without the behavior changes of 0.5, whose files all get 0644 or 0755.
+	// Permissions decides the modes and owners of the files in copies.
 	Permissions *Permissions
 }
 
@@ -301,7 +299,7 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, s origin, deployed 
 		writable = err == nil || wasWritable && !errors.Is(err, errUntracked)
 
 		// Entry points chown and edit such files. For a database, a failed write is better than a lost one.
-		if p.stack.Permissions != nil && !datafile.Matches(b.Source) {
+		if !datafile.Matches(b.Source) {
 			writable = true
 		}
 	}

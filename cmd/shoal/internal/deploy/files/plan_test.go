@@ -73,7 +73,7 @@ func check(t *testing.T, err error) {
 
 // stackOf returns the stack shop, whose services a, b and so on each have one bind, SOURCE or SOURCE:ro, at /t.
 func stackOf(dir string, binds ...string) Stack {
-	s := Stack{Name: "shop"}
+	s := Stack{Name: "shop", Permissions: NewPermissions(nil, "", true)}
 	for i, text := range binds {
 		name, readOnly := strings.CutSuffix(text, ":ro")
 		s.Binds = append(s.Binds, compose.Bind{
@@ -127,8 +127,8 @@ func TestPlan(t *testing.T) {
 	withSecret := func(name string) func(*Stack) {
 		return func(s *Stack) { s.SecretFiles = []string{filepath.Join(s.Binds[0].Path, name)} }
 	}
-	corrected := func(s *Stack) { s.Corrects = func(string, string) bool { return true } }
-	allowed := func(s *Stack) { corrected(s); s.AllowsUntracked = true }
+	spread := func(s *Stack) { s.Spread = map[string]string{"a": "has several tasks"} }
+	allowed := func(s *Stack) { s.AllowsUntracked = true }
 	seeded := func(name string) mount.Mount {
 		options := &mount.VolumeOptions{NoCopy: true, Subpath: filledSubpath}
 		return mount.Mount{Type: mount.TypeVolume, Source: name, Target: "/t", VolumeOptions: options}
@@ -136,7 +136,6 @@ func TestPlan(t *testing.T) {
 	named := mount.Mount{Type: mount.TypeVolume, Source: "shop_files", Target: "/uploads"}
 	besideNamed := func(volumes string, mounts ...mount.Mount) func(*Stack) {
 		return func(s *Stack) {
-			corrected(s)
 			s.Containers = map[string]swarm.ContainerSpec{"a": {Mounts: []mount.Mount{named}}}
 			s.Deployed, s.Volumes = map[string][]mount.Mount{"a": mounts}, strings.Fields(volumes)
 		}
@@ -182,18 +181,19 @@ func TestPlan(t *testing.T) {
 			"a=image rw : ./x is copied without what Git ignores (a.log); writes to it are temporary", ""},
 		{"tracked file", "+x", "x", nil, "a=image rw", ""},
 		{"tracked dot file", "+.x", ".x", nil, "a=image rw", ""},
-		{"tracked database", "+x.db", "x.db", nil, "a=image rw",
+		{"tracked database", "+x.db", "x.db", spread, "a=image rw",
 			"./x.db looks like data, and writes to a copy are lost"},
-		{"ignored database", "+f app.db", ".", nil, "a=image rw", "./app.db looks like data"},
-		{"a place for uploads", "+f +uploads/.gitkeep +src/storage/f", ".", nil, "a=image rw",
+		{"ignored database", "+f app.db", ".", spread, "a=image rw", "./app.db looks like data"},
+		{"a place for uploads", "+f +uploads/.gitkeep +src/storage/f", ".", spread, "a=image rw",
 			"a: ./uploads looks like"},
 		{"uploads in a volume", "+f +uploads/.gitkeep", ".", withVolumeAt("/t/uploads"), "a=image rw", ""},
-		{"a database's place", "+x/f", "x", func(s *Stack) { s.Binds[0].Target = "/var/lib/x" },
+		{"a database's place", "+x/f", "x", func(s *Stack) { spread(s); s.Binds[0].Target = "/var/lib/x" },
 			"a=image rw", "like data"},
 		{"a secret's file", "x/f x/keys/db", "x:ro", withSecret("keys/db"), "a=image ro", "the secret ./x/keys/db"},
 		{"an ignored secret's file", "+x/f x/a.log", "x", withSecret("a.log"), "a=image rw", ""},
-		{"untracked file", "+f x", "x", nil, "a=image ro", ""},
-		{"a name is no pattern", "+xy x*", "x*", nil, "a=image ro", ""},
+		{"untracked file", "+f x", "x", nil, "a=image rw", ""},
+		{"untracked database", "+f x.db", "x.db", nil, "a=image ro", "looks like data"},
+		{"a name is no pattern", "+xy.db x*.db", "x*.db", nil, "a=image ro", "looks like data"},
 		{"untracked folder", "+f x/f", "x", nil,
 			"compose.yaml:7: error: service a: ./x may be data, as it is not tracked by Git: add :ro", ""},
 		{"no repository", "x/f", "x", nil, "may be data, as it is in no Git repository", ""},
@@ -207,28 +207,26 @@ func TestPlan(t *testing.T) {
 		{"several services with the parent", "", "x x x/db", nil, "c=volume rw shop_bind-x.db",
 			"mount that where it is needed, in a or b"},
 		{"a reader of a part", "", "x/db:ro x", nil, "a=tmpfs", "./x/db shares no files with ./x,"},
-		{"a reader of the project's uploads", "+f +media/.gitkeep", ". media:ro", corrected, "b=image ro",
+		{"a reader of the project's uploads", "+f +media/.gitkeep", ". media:ro", nil, "b=image ro",
 			"./media shares no files with ., which is the volume shop_files"},
-		{"a writer of the project's uploads", "+f +media/.gitkeep", ". media", corrected, "b=volume rw",
+		{"a writer of the project's uploads", "+f +media/.gitkeep", ". media", nil, "b=volume rw",
 			". shares no files with ./media,"},
-		{"the project's settings", "+conf/f +media/.gitkeep", ". conf:ro", corrected, "b=image ro", ""},
+		{"the project's settings", "+conf/f +media/.gitkeep", ". conf:ro", nil, "b=image ro", ""},
 		{"a database beside the code", "+f +media/.gitkeep", ". data",
-			func(s *Stack) { corrected(s); s.Binds[1].Target = "/var/lib/mysql" }, "b=volume rw", ""},
+			func(s *Stack) { s.Binds[1].Target = "/var/lib/mysql" }, "b=volume rw", ""},
 		{"a backup of the project", "+f", ".:ro db", nil, "a=image ro", ". shares no files with ./db,"},
 		{"read-only code", "+f", ".:ro db", func(s *Stack) { s.Built = map[string]bool{"a": true} }, "a=image ro", ""},
 
-		{"shared", "+x/f", "x:ro x", corrected, "a=volume ro shop_files-x: ./x fills", ""},
-		{"shared, in an older stack", "+x/f", "x:ro x",
-			func(s *Stack) { s.Corrects = func(string, string) bool { return false } }, "b=image rw", ""},
+		{"shared", "+x/f", "x:ro x", nil, "a=volume ro shop_files-x: ./x fills", ""},
 		{"shared by replicas", "+x/f", "x:ro x",
-			func(s *Stack) { corrected(s); s.Spread = map[string]string{"b": "has several tasks"} },
+			func(s *Stack) { s.Spread = map[string]string{"b": "has several tasks"} },
 			"b=image rw", "do not see each other's writes"},
 		{"settings of one service", "+x/f", "x",
-			func(s *Stack) { corrected(s); s.NotCode = map[string]bool{"x": true} }, "a=volume rw shop_files-x", ""},
-		{"code of one service", "+x/f", "x", corrected, "a=image rw", ""},
-		{"shared settings", "+x", "x x", corrected, "a=image rw", ""},
-		{"code with data", "+f +uploads/.gitkeep", ".", corrected, "a=volume rw shop_files:", ""},
-		{"untracked", "x/f", "x", corrected, "with --allow untracked", ""},
+			func(s *Stack) { s.NotCode = map[string]bool{"x": true} }, "a=volume rw shop_files-x", ""},
+		{"code of one service", "+x/f", "x", nil, "a=image rw", ""},
+		{"shared settings", "+x", "x x", nil, "a=image rw", ""},
+		{"code with data", "+f +uploads/.gitkeep", ".", nil, "a=volume rw shop_files:", ""},
+		{"untracked", "x/f", "x", nil, "with --allow untracked", ""},
 		{"untracked and allowed", "x/f", "x", allowed, "a=volume rw shop_files-x", ""},
 		{"untracked and unchanged", "x/f", "x", filled(true), "a=volume rw shop_files-x", ""},
 		{"untracked and changed", "x/f", "x", filled(false), "is not as deployed", ""},
@@ -267,7 +265,7 @@ func TestPlan(t *testing.T) {
 		{"a volume outlasts its stack", "+x/f", "x", leftBehind, "a=volume rw shop_bind-x", "./x is not copied"},
 		{"a volume is read", "", "x:ro", deployed(volume), "a=volume ro shop_bind-x", ""},
 		{"a volume gives way to :ro", "x/f", "x:ro", deployed(volume), "a=image ro", "whose data is kept"},
-		{"a volume gives way to a file", "x", "x", deployed(volume), "a=image ro", "whose data is kept"},
+		{"a volume gives way to a file", "x", "x", deployed(volume), "a=image rw", "whose data is kept"},
 		{"a copy is kept", "", "x", deployed(copyOf("x", false)), "a=image rw old", "deployed copy is kept"},
 		{"a kept copy stays read-only", "", "x", deployed(copyOf("x", true)), "a=image ro old", "copy is kept"},
 		{"a copy is emptied", "x/", "x:ro", deployed(copyOf("x", true)), "a=tmpfs ro", "empty folder"},
@@ -310,7 +308,6 @@ func TestADatabaseThatIsMountedAlone(t *testing.T) {
 		{"acme.json", "", false},
 	} {
 		s := stackOf(writeProject(t, "+"+c.name), c.name)
-		s.Corrects = func(string, string) bool { return true }
 		s.Binds[0].Target = "/data/" + c.name
 		writeFile(t, s.Binds[0].Path, c.content)
 
@@ -325,7 +322,7 @@ func TestPlanWithoutGitProgram(t *testing.T) {
 	dir := writeProject(t, "+x/f")
 	t.Setenv("PATH", t.TempDir())
 
-	wanted := map[string]string{"x": "no git program is installed", "x/f": "a=image ro", "x:ro": "a=image ro"}
+	wanted := map[string]string{"x": "no git program is installed", "x/f": "a=image rw", "x:ro": "a=image ro"}
 	for bind, want := range wanted {
 		if got := describePlan(t, stackOf(dir, bind)); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q", bind, got, want)

@@ -11,10 +11,6 @@ import (
 // imitateFolder makes the volume for an empty or missing folder start as a bind of that folder would: without the
 // image's files, and with the folder's mode and owner.
 func (p *planner) imitateFolder(ctx context.Context, c *Choice, s origin) error {
-	if p.stack.Permissions == nil {
-		return nil
-	}
-
 	options := c.Mount.VolumeOptions
 	options.NoCopy = true
 

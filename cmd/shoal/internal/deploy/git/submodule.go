@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 const (
@@ -68,7 +69,7 @@ func (c *Client) locateSubmodule(r repository, folder string) (remote shoalapi.G
 	if file, err := r.commit.File(".gitmodules"); err == nil {
 		text, err := file.Contents()
 		if err == nil {
-			err = gitconfig.NewDecoder(strings.NewReader(strings.TrimPrefix(text, "\uFEFF"))).Decode(&settings)
+			err = gitconfig.NewDecoder(strings.NewReader(textfile.Decode([]byte(text)))).Decode(&settings)
 		}
 		if err != nil {
 			return remote, fmt.Errorf(".gitmodules: %w", err)

@@ -72,7 +72,7 @@ func (b *Book) FileOf(name string) string {
 
 // Has reports whether a reference, which is PAGE or PAGE#SECTION, names a page. It does not check the section.
 func (b *Book) Has(reference string) bool {
-	name, _, _ := strings.Cut(followFormerName(reference), "#")
+	name, _, _ := strings.Cut(reference, "#")
 	return b.findPage(name) != nil
 }
 
@@ -106,7 +106,7 @@ func (b *Book) findFile(file string) *page {
 
 // findSections returns a whole page, or one section with its subsections.
 func (b *Book) findSections(reference string) ([]*section, error) {
-	name, anchor, _ := strings.Cut(followFormerName(reference), "#")
+	name, anchor, _ := strings.Cut(reference, "#")
 	p := b.findPage(name)
 	if p == nil {
 		return nil, fmt.Errorf("the manual has no page %q: run 'shoal docs' for a list", name)

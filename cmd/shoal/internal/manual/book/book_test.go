@@ -1,7 +1,6 @@
 package book
 
 import (
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -244,15 +243,6 @@ func TestManualSiteHasNoBrokenLinks(t *testing.T) {
 			if !exists || !hasAnchor {
 				t.Errorf("%s links to %s, which the site lacks", p.file, link)
 			}
-		}
-	}
-}
-
-func TestFormerPagesCanBeRead(t *testing.T) {
-	b := must(Load(docs.Pages))
-	for _, reference := range append(slices.Collect(maps.Keys(formerPages)), "docs/guides/mounts.md#image-mounts") {
-		if _, err := b.FormatPage(reference); err != nil || !b.Has(reference) {
-			t.Errorf("%s: got %v, want its present section", reference, err)
 		}
 	}
 }

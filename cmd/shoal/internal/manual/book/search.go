@@ -30,7 +30,6 @@ const (
 const (
 	troubleshootingFactor = 1.25
 	referenceFactor       = 0.75
-	releaseFactor         = 0.4 // the notes on upgrading from an old version mention every topic
 )
 
 // synonymFactor scales the weight that a term passes to its synonyms, so that the word as typed counts for more.
@@ -139,8 +138,6 @@ func weighPage(p *page) float64 {
 		return troubleshootingFactor
 	case strings.HasPrefix(p.file, "guides/"):
 		return 1
-	case strings.HasPrefix(p.file, "releases/"):
-		return releaseFactor
 	}
 	return referenceFactor
 }

@@ -11,7 +11,6 @@ export interface AccountStatus {
 
 export interface Activity {
   Entries?: ActivityEntry[] | null;
-  Warning?: string;
 }
 
 export interface ActivityEntry {
@@ -1112,8 +1111,6 @@ export interface UnacceptedVariable {
   By?: string;
   IsRemoved?: boolean;
   ReplacesAccepted?: boolean;
-  WasLive?: boolean;
-  WasInAdminsFiles?: boolean;
 }
 
 export interface UsageKill {
@@ -1207,7 +1204,6 @@ export interface Variables {
   Unaccepted?: UnacceptedVariable[];
   AwaitsAcceptance?: VariableID[];
   Acceptance?: string;
-  SupportsTemplates?: boolean;
 }
 
 export interface VerdictSide {

@@ -1,6 +1,6 @@
 import { dateTime, matches } from "../format";
 import { useView } from "../live";
-import { Empty, Filter, Loaded, Notice, Page, Prose } from "../parts/basics";
+import { Empty, Filter, Loaded, Page } from "../parts/basics";
 import { type Column, Table } from "../parts/table";
 import { link, useParams } from "../router";
 import type { Activity, ActivityEntry } from "../wire";
@@ -37,17 +37,12 @@ export function ActivityPage({ name }: { name: string }) {
 
   return (
     <Loaded from={useView<Activity>(name ? "activity/" + name : "activity")}>
-      {({ Entries, Warning }) => (
+      {({ Entries }) => (
         <Page
           title={name ? "Audit log of " + name : "Audit log"}
           crumbs={name ? stackCrumbs(name) : undefined}
           actions={<Filter label="Filter the audit log" />}
         >
-          {Warning && (
-            <Notice tone="warning">
-              <Prose text={Warning} />
-            </Notice>
-          )}
           <Table
             label="Audit log"
             columns={columns}
