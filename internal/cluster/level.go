@@ -26,6 +26,12 @@ func (s *Swarm) UpgradeIsFinished() bool { return s.Level >= Level && s.NextMigr
 // NeedsNewerVersion reports whether a later release has written the swarm's records.
 func (s *Swarm) NeedsNewerVersion() bool { return s.Level > Level }
 
+// IsTooOld reports whether the node last ran a version that [CheckNodeLevel] refuses.
+func (n *Node) IsTooOld() bool { return n.Level < PreviousLevel }
+
+// TooOldAdvice is what to do about a node that [Node.IsTooOld].
+const TooOldAdvice = "run 'sudo shoal setup' on that node with the current client"
+
 // CheckNodeLevel returns a FailedPrecondition error if a node of that level is older than [PreviousRelease]. It would
 // ignore settings of its tasks, such as an egress list.
 func CheckNodeLevel(node string, level int) error {
@@ -33,6 +39,6 @@ func CheckNodeLevel(node string, level int) error {
 		return nil
 	}
 	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-		"node %s runs a version of Shoal before %s, which cannot be part of this swarm: "+
-			"run 'sudo shoal setup' on that node with the current client", node, PreviousRelease))
+		"node %s runs a version of Shoal before %s, which cannot be part of this swarm: %s",
+		node, PreviousRelease, TooOldAdvice))
 }

@@ -206,7 +206,10 @@ func swarmFindings(snap *store.Snapshot, now time.Time) []doctor.Finding {
 	}
 
 	for n := range store.List[*cluster.Node](snap) {
-		if n.IsStopped() {
+		if n.IsTooOld() {
+			warn("nodes", n.Description.Hostname+" runs a version that is too old for this swarm",
+				"sudo shoal setup, on that node with the current client")
+		} else if n.IsStopped() {
 			warn("nodes",
 				"the daemon of "+n.Description.Hostname+" is stopped, and its tasks are replaced after two minutes",
 				"systemctl start shoal, on that node")

@@ -85,8 +85,7 @@ func (s *Server) acceptHeartbeat(id string, req *protocol.HeartbeatRequest) (*pr
 		return nil, http.StatusForbidden, fmt.Errorf("node %s is not part of the swarm", id)
 	}
 
-	// A node that gets no session must go down, or its tasks would never start. The record of a node that has just
-	// been upgraded is still old.
+	// A node that gets no session must not count as ready. The record of one that has just been upgraded is still old.
 	if err := cluster.CheckNodeLevel(node.Description.Hostname, node.Level); err != nil && !s.hasSession(id) {
 		return nil, http.StatusServiceUnavailable, err
 	}

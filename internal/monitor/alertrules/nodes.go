@@ -28,6 +28,8 @@ func nodeDown(w *World, n *cluster.Node) Verdict {
 		return fine("is up again")
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
 		return fine("is drained")
+	case n.IsTooOld():
+		return problem("runs a version that is too old for this swarm").because(cluster.TooOldAdvice)
 	case w.signals.ExpiredWorkers[n.ID].IsValid():
 		return describeExpiredWorker(n, w.signals.ExpiredWorkers[n.ID])
 	case n.IsStopped():

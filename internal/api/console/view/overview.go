@@ -207,7 +207,9 @@ func (s *Swarm) brokenNodes() (broken []cluster.AlertInfo) {
 	for n := range store.List[*cluster.Node](s.Records) {
 		row := s.counted().nodes[n.ID]
 		what := " is down"
-		if n.IsStopped() {
+		if n.IsTooOld() {
+			what = " runs a version that is too old"
+		} else if n.IsStopped() {
 			what = " has a stopped daemon"
 		}
 

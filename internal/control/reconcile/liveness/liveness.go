@@ -5,6 +5,9 @@
 //
 // A daemon that announces a clean stop makes its node disconnected: the node keeps its tasks and gets no new ones. It
 // is down after [cluster.StopAllowance], or sooner if it is drained or its machine is lost (stop.go).
+//
+// A node that is too old for the swarm is disconnected too, until it is upgraded or drained. The managers refuse it, so
+// its silence does not mean that its tasks have ended.
 package liveness
 
 import (
@@ -31,6 +34,8 @@ const (
 	// maxDeafTime limits how much of a silence is put down to the managers' slowness, which may never end.
 	maxDeafTime = 5 * time.Minute
 )
+
+const tooOldMessage = "its version of Shoal is too old for this swarm: " + cluster.TooOldAdvice
 
 // Planner updates the status of nodes. Its keys are node IDs.
 type Planner struct{}
@@ -90,6 +95,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	n, ok := store.Get[*cluster.Node](snap, string(key))
 	if !ok {
 		return reconcile.Plan{}
+	}
+
+	if n.IsTooOld() && n.Status.State != swarm.NodeStateDown && n.Spec.Availability != swarm.NodeAvailabilityDrain {
+		plan := planStatus(n, swarm.NodeStateDisconnected, tooOldMessage, "its version is refused")
+		plan.ReplanAt = env.Now.Add(pollInterval)
+		return plan
 	}
 
 	// Without a heartbeat, count from when this manager became the leader or the node joined, whichever is later.
@@ -167,7 +178,7 @@ func mayBeHeldUp(snap *store.Snapshot, n *cluster.Node, deadline time.Time, env 
 
 // planStatus returns a plan that sets the node's state, or an empty one if it is up to date.
 func planStatus(n *cluster.Node, s swarm.NodeState, message, why string) reconcile.Plan {
-	if n.Status.State == s && (s != swarm.NodeStateReady || n.Status.Message == message) {
+	if n.Status.State == s && (s == swarm.NodeStateDown || n.Status.Message == message) {
 		return reconcile.Plan{}
 	}
 

@@ -2,6 +2,7 @@ package liveness_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,4 +111,24 @@ func taskWithVolumes(id string, names ...string) *cluster.Task {
 		t.Spec.ContainerSpec.Mounts = append(t.Spec.ContainerSpec.Mounts, mount.Mount{Type: mount.TypeVolume, Source: name})
 	}
 	return t
+}
+
+func TestANodeThatIsTooOldKeepsItsTasks(t *testing.T) {
+	for want, end := range map[swarm.NodeState]func(*stoppedSwarm, *cluster.Node){
+		swarm.NodeStateReady: func(s *stoppedSwarm, n *cluster.Node) { n.Level, s.Heard["n1"] = cluster.Level, s.Now },
+		swarm.NodeStateDown: func(_ *stoppedSwarm, n *cluster.Node) {
+			n.Spec.Availability = swarm.NodeAvailabilityDrain
+		},
+	} {
+		s := newStoppedSwarm(t)
+		s.stoppedAt = time.Time{}
+		clear(s.Heard)
+		plantest.Change(s.Swarm, "n1", func(n *cluster.Node) { n.Level = cluster.PreviousLevel - 1 })
+		if n := s.expectAfter(time.Hour, swarm.NodeStateDisconnected); !strings.Contains(n.Status.Message, "shoal setup") {
+			t.Errorf("got the message %q, want it to say what to do", n.Status.Message)
+		}
+
+		plantest.Change(s.Swarm, "n1", func(n *cluster.Node) { end(s, n) })
+		s.expectAfter(0, want)
+	}
 }
