@@ -229,6 +229,14 @@ func (c *Consensus) TransferLeadership(ctx context.Context) error {
 	return nil
 }
 
+// TransferLeadershipTo is [Consensus.TransferLeadership] to one voter.
+func (c *Consensus) TransferLeadershipTo(ctx context.Context, s Server) error {
+	ctx, cancel, _ := withDeadline(ctx)
+	defer cancel()
+
+	return c.waitFuture(ctx, c.raft.LeadershipTransferToServer(raft.ServerID(s.ID), raft.ServerAddress(s.Addr)))
+}
+
 // lockMembership acquires the membership lock on the leader. It returns ctx with a deadline, the time until that
 // deadline, the current members, and a function that releases the lock.
 func (c *Consensus) lockMembership(

@@ -39,6 +39,7 @@ const pathHealth = "/manager/v1/health"
 
 // healthReport is a manager's view of its own state.
 type healthReport struct {
+	Level       int // 0 before level 9
 	LastIndex   uint64
 	Leader      string
 	LastContact time.Duration // since the last contact with a leader; negative means never
@@ -60,6 +61,7 @@ func (m *Manager) localHealth() healthReport {
 	id := m.cfg.Identity.Get()
 	stats := m.raft.Stats()
 	r := healthReport{
+		Level:       cluster.Level,
 		LastIndex:   stats.LastIndex,
 		LastContact: -1,
 		NotBefore:   id.NotBefore(),
@@ -97,13 +99,8 @@ func (m *Manager) handleHealth(w http.ResponseWriter, _ *http.Request) {
 	rpc.Respond(w, m.localHealth(), nil)
 }
 
-// Health collects a report from every manager and assesses the swarm. It needs no leader.
-func (m *Manager) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
-	servers, err := m.raft.Servers()
-	if err != nil {
-		return nil, err
-	}
-
+// collectReports returns the report of each server, or nil for one that does not respond.
+func (m *Manager) collectReports(ctx context.Context, servers []consensus.Server) []*healthReport {
 	self := m.localHealth()
 	self.receivedAt = self.Now
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
@@ -128,7 +125,17 @@ func (m *Manager) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
 	}
 
 	wg.Wait()
+	return reports
+}
 
+// Health collects a report from every manager and assesses the swarm. It needs no leader.
+func (m *Manager) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
+	servers, err := m.raft.Servers()
+	if err != nil {
+		return nil, err
+	}
+
+	reports := m.collectReports(ctx, servers)
 	h := assessHealth(m.store.Snapshot(), servers, reports, time.Now())
 	h.Warnings = slices.Concat(AddressWarnings(m.store.Snapshot()), m.historyWarnings(),
 		troubleBeyondManagers(m.store.Snapshot(), m.store.Now()),

@@ -2,6 +2,7 @@ package manager
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/migrate"
@@ -43,12 +45,51 @@ func (g *migrator) open(ctx context.Context) error {
 	if err := g.manager.readBarrier(ctx); err != nil {
 		return err
 	}
+	if err := g.manager.yieldToOldManager(ctx); err != nil {
+		return err
+	}
 	if err := migrate.Open(ctx, g.manager.store); err != nil {
 		return fmt.Errorf("migrating the cluster state: %w", err)
 	}
 
 	g.isDone.Store(true)
 	return nil
+}
+
+// yieldToOldManager fails, and hands over the leadership, while a manager runs that is older than the release before.
+// The migration would stop it, and the quorum might go with it. Without one, a majority can read the migrated records.
+func (m *Manager) yieldToOldManager(ctx context.Context) error {
+	snap := m.store.Snapshot()
+	if sw := snap.Swarm(); sw == nil || sw.Level >= cluster.PreviousLevel {
+		return nil
+	}
+
+	servers, err := m.raft.Servers()
+	if err != nil {
+		return err
+	}
+
+	old, err := findOldManager(snap, servers, m.collectReports(ctx, servers))
+	if err != nil {
+		return errors.Join(err, m.raft.TransferLeadershipTo(ctx, old))
+	}
+	return nil
+}
+
+// findOldManager returns a voter that has responded and is too old, with the error that says so.
+func findOldManager(snap *store.Snapshot, all []consensus.Server, reports []*healthReport) (consensus.Server, error) {
+	for i, s := range all {
+		n, isKnown := snap.Node(s.ID)
+		if reports[i] == nil || !isKnown || !s.Voter {
+			continue
+		}
+
+		// The record is still old if that manager was upgraded while the swarm had no leader.
+		if err := cluster.CheckNodeLevel(n.Description.Hostname, max(n.Level, reports[i].Level)); err != nil {
+			return s, err
+		}
+	}
+	return consensus.Server{}, nil
 }
 
 // FinishUpgrade implements [control.Migrations].
