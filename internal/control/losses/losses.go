@@ -172,6 +172,7 @@ func Compare(before, after *Inventory) []Loss {
 		compareInputs(before, after),
 		findEmptiedValues(before, after),
 		compareData(before, after),
+		findAddedUnderNewRules(before, after),
 		findAbandonedFolders(before, after),
 		findSecondWriters(before, after),
 		findDeletedCheckpoints(before, after),

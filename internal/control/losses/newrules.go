@@ -1,6 +1,11 @@
 package losses
 
-import "shoal.dev/shoal/internal/cluster"
+import (
+	"slices"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+)
 
 // getsNewRules reports whether s is the first version of old whose files are read by today's rules. s may be nil.
 func getsNewRules(old, s *service) bool {
@@ -17,6 +22,30 @@ func markNewRules(old, s *service, found ...Loss) []Loss {
 	for i := range found {
 		found[i].Text += " (this version may read its files differently than the one that has deployed it)"
 		found[i].IsFromNewRules, found[i].OnlyWarns = true, false
+	}
+	return found
+}
+
+// findAddedUnderNewRules finds the services that are added to a stack whose other services all keep their earlier
+// rules, as by `compose run`. Nothing shows whether they get the volumes and secrets that the others have.
+func findAddedUnderNewRules(before, after *Inventory) (found []Loss) {
+	isAdded := func(s *service) bool { return before.find(s.name) == nil }
+	hasNewRules := func(s *service) bool { return !cluster.HasEarlierRules(s.spec.Labels) }
+	others := slices.DeleteFunc(slices.Clone(after.services), isAdded)
+	if len(others) == 0 || slices.ContainsFunc(others, hasNewRules) {
+		return nil
+	}
+
+	for _, s := range after.services {
+		if isAdded(s) && hasNewRules(s) {
+			found = append(found, Loss{
+				Kind: shoalapi.AllowData,
+				Text: s.name + " may get other volumes and secrets than the rest of its stack, " +
+					"which version 0.4 or earlier has deployed",
+				Advice:         "deploy the whole stack first",
+				IsFromNewRules: true,
+			})
+		}
 	}
 	return found
 }

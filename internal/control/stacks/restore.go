@@ -34,10 +34,25 @@ func (c *Controller) RestoreStack(
 	if err := restore.CheckChoice(r); err != nil {
 		return nil, err
 	}
-	if err := c.finishUpgrade(ctx, stack); err != nil {
-		return nil, err
+
+	if r.OnlyPlans {
+		dryRun, err := c.fork(ctx)
+		if err != nil {
+			return nil, err
+		}
+		c = dryRun
 	}
 
+	return afterUpgrade(ctx, c, stack, func(ctx context.Context, c *Controller) (*shoalapi.StackRestorePlan, error) {
+		return c.findAndRestore(ctx, stack, r)
+	})
+}
+
+func (c *Controller) findAndRestore(
+	ctx context.Context,
+	stack string,
+	r shoalapi.StackRestore,
+) (*shoalapi.StackRestorePlan, error) {
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -90,7 +105,7 @@ func (c *Controller) restoreFromBackups(
 
 	// The submission turns the images that it finds on this manager into images of the swarm again.
 	for _, state := range archives {
-		if r.OnlyPlans || m.IsFork() {
+		if m.IsFork() {
 			break
 		}
 		if err := c.backups.LoadImages(ctx, state); err != nil {
@@ -127,14 +142,6 @@ func (c *Controller) restore(
 	if active := record.ActiveRestore(); active != nil && active.Point == request.Key() {
 		plan.Number, plan.ID, plan.IsUnderWay = record.Latest().Number, record.Latest().ID, true
 		return plan, nil
-	}
-
-	if r.OnlyPlans {
-		fork, err := c.control.Fork(ctx)
-		if err != nil {
-			return nil, err
-		}
-		c = New(fork)
 	}
 
 	submitted, err := c.submit(ctx, newRestoreSubmission(snap, stack, request))

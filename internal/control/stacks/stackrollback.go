@@ -26,10 +26,12 @@ func (c *Controller) RollBackStack(
 	stack string,
 	r shoalapi.Rollback,
 ) (*shoalapi.Submitted, error) {
-	if err := c.finishUpgrade(ctx, stack); err != nil {
-		return nil, err
-	}
+	return afterUpgrade(ctx, c, stack, func(ctx context.Context, c *Controller) (*shoalapi.Submitted, error) {
+		return c.rollBack(ctx, stack, r)
+	})
+}
 
+func (c *Controller) rollBack(ctx context.Context, stack string, r shoalapi.Rollback) (*shoalapi.Submitted, error) {
 	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err

@@ -70,6 +70,15 @@ type Controller struct {
 // With the result of [control.Control.Fork], its requests are dry runs.
 func New(c *control.Control) *Controller { return &Controller{control: c} }
 
+// fork returns a Controller like c whose requests are dry runs.
+func (c *Controller) fork(ctx context.Context) (*Controller, error) {
+	forked, err := c.control.Fork(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return New(forked).WithBackups(c.backups), nil
+}
+
 // readSnapshot returns the manager, and a snapshot that includes every acknowledged write.
 func (c *Controller) readSnapshot(ctx context.Context) (*control.Manager, *store.Snapshot, error) {
 	m, err := c.control.ActiveManager()

@@ -99,10 +99,12 @@ func (c *Controller) SubmitStack(
 	stack string,
 	r shoalapi.Submission,
 ) (*shoalapi.Submitted, error) {
-	if err := c.finishUpgrade(ctx, stack); err != nil {
-		return nil, err
-	}
+	return afterUpgrade(ctx, c, stack, func(ctx context.Context, c *Controller) (*shoalapi.Submitted, error) {
+		return c.submit(ctx, newSubmission(ctx, stack, r))
+	})
+}
 
+func newSubmission(ctx context.Context, stack string, r shoalapi.Submission) *submission {
 	who, _ := roles.PersonFrom(ctx)
 	sub := &submission{
 		Submission: r,
@@ -120,10 +122,12 @@ func (c *Controller) SubmitStack(
 		sub.origin = strings.TrimSpace(who.Name + " (variables)")
 	}
 
+	sub.Services = nil
 	for _, s := range r.Services {
-		sub.parsedBySpec = append(sub.parsedBySpec, s.Spec.Name)
+		s.Spec = *cluster.CloneSpec(&s.Spec) // a dry run must leave the request as it is
+		sub.Services, sub.parsedBySpec = append(sub.Services, s), append(sub.parsedBySpec, s.Spec.Name)
 	}
-	return c.submit(ctx, sub)
+	return sub
 }
 
 func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Submitted, error) {

@@ -164,7 +164,7 @@ func (c *Controller) submitTags(
 	}
 
 	if !snap.UpgradeIsFinished() { // the specs must be made from the migrated records
-		if err := c.finishUpgrade(ctx, stack); err != nil {
+		if _, err := c.control.FinishUpgrade(ctx); err != nil {
 			return err
 		}
 

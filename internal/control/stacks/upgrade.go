@@ -3,24 +3,47 @@ package stacks
 import (
 	"context"
 
+	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
-// finishUpgrade must precede all that makes a revision, since the migration rewrites the stack's records. It is refused
-// while a manager runs the earlier release, which could not carry the rollout on.
-func (c *Controller) finishUpgrade(ctx context.Context, stack string) error {
+// afterUpgrade runs a change that makes a revision. It finishes the swarm's upgrade first, since the migration rewrites
+// the stack's records. That rules out a downgrade, so the change must pass a dry run before. It is refused while a
+// manager runs the earlier release, which could not carry the rollout on.
+func afterUpgrade[T any](
+	ctx context.Context,
+	c *Controller,
+	stack string,
+	change func(context.Context, *Controller) (*T, error),
+) (*T, error) {
 	m, err := c.control.ActiveManager()
-	if err != nil || m.Store.Snapshot().UpgradeIsFinished() {
-		return err
+	if err != nil {
+		return nil, err
 	}
-	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
-		return err
+	if m.Store.Snapshot().UpgradeIsFinished() {
+		return change(ctx, c)
 	}
 
-	if m.IsFork() {
-		return control.CheckManagersAreUpgraded(m.Store.Snapshot())
+	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
+		return nil, err
 	}
-	_, err = c.control.FinishUpgrade(ctx)
-	return err
+	if err := control.CheckManagersAreUpgraded(m.Store.Snapshot()); err != nil {
+		return nil, err
+	}
+	if m.IsFork() { // it has the migrated records
+		return change(ctx, c)
+	}
+
+	dryRun, err := c.fork(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := change(once.WithoutRequest(ctx), dryRun); err != nil {
+		return nil, err
+	}
+	if _, err := c.control.FinishUpgrade(ctx); err != nil {
+		return nil, err
+	}
+	return change(ctx, c)
 }

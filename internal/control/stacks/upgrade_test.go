@@ -67,6 +67,20 @@ func TestTheFirstDeployFinishesTheUpgradeAndChangesNothingElse(t *testing.T) {
 	})
 }
 
+func TestThePlanOfARestoreLeavesTheUpgradeUnfinished(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.releaseCafe(cafe(1), 0)
+		r.releaseCafe(cafe(2), 0)
+		r.beginUpgrade()
+
+		before := r.Store.Index()
+		r.goBack(r.Context(), shoalapi.StackRestore{To: 1, OnlyPlans: true})
+		if r.Store.Index() != before {
+			r.Error("a plan has written records")
+		}
+	})
+}
+
 func TestAnEarlierStackKeepsItsVolumeAndPasswordUntilAPersonAllowsOthers(t *testing.T) {
 	const password = "DB_PASSWORD=a\r"
 	for kind, next := range map[string]shoalapi.SubmittedService{
@@ -84,8 +98,8 @@ func TestAnEarlierStackKeepsItsVolumeAndPasswordUntilAPersonAllowsOthers(t *test
 				_, err := r.stacks.SubmitStack(r.Context(), "s", deploy)
 				return err != nil && strings.Contains(err.Error(), "--allow "+kind)
 			}
-			if !isRefused() {
-				r.Fatalf("%s: the first deploy was not refused", kind)
+			if !isRefused() || r.Store.Snapshot().UpgradeIsFinished() {
+				r.Fatalf("%s: the first deploy was not refused, or has finished the upgrade", kind)
 			}
 
 			allowed := stackOf(next)
@@ -101,4 +115,22 @@ func TestAnEarlierStackKeepsItsVolumeAndPasswordUntilAPersonAllowsOthers(t *test
 			}
 		})
 	}
+}
+
+func TestAnEarlierStackGetsANewServiceOnlyWithAWholeDeploy(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		db, tool := part("db", 1, mounting("data")), part("tool", 1)
+		r.submit(db)
+		r.beginUpgrade()
+
+		alone := stackOf(tool)
+		alone.Prune = false
+		_, err := r.stacks.SubmitStack(r.Context(), "s", alone)
+		if want := "deploy the whole stack first"; err == nil || !strings.Contains(err.Error(), want) {
+			r.Errorf("got %v, want %q", err, want)
+		}
+
+		r.submit(db)
+		r.submitAll(alone)
+	})
 }

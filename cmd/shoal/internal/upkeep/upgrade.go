@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -29,6 +31,9 @@ first saves it in its data directory, unless the swarm has autolock.`,
 				daemon.MaxShortResponse, &finished)
 			if err != nil {
 				return err
+			}
+			if finished.To < cluster.Level {
+				return errors.New("the swarm's leader still runs an earlier version: run 'shoal upgrade' first")
 			}
 
 			fmt.Fprintln(dockerCLI.Out(), describeFinish(finished))
