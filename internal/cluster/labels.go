@@ -82,7 +82,7 @@ func adviseOnValue(key, value string) string {
 
 // adviseOnLabel returns what to do about a label of Shoal's that is not read in this place, or "".
 func adviseOnLabel(key string, place LabelPlace) string {
-	if !strings.HasPrefix(strings.ToLower(key), labelPrefix) {
+	if !strings.HasPrefix(strings.ToLower(key), labelPrefix) || VersionLabels[key] != "" {
 		return ""
 	}
 	key = WithoutPorts(key)

@@ -8,6 +8,10 @@ const LabelReading = "shoal.reading"
 // Today the same files may name another volume, or give a secret another value. The next deploy removes the label.
 const LabelEarlierRules = "shoal.earlier-rules"
 
+// VersionLabels tell releases up to 0.7.0 that a service in the mode "compose" has today's behavior. Without them it
+// was deployed by the rules of 0.3 or 0.4. Services keep them until the upgrade is finished.
+var VersionLabels = map[string]string{"shoal.corrections": "0.4", "shoal.behavior": "0.5"}
+
 // IsComposeMode reports whether the labels of a service or a task belong to a stack in the mode "compose".
 func IsComposeMode(labels map[string]string) bool { return labels[LabelReading] != "" }
 

@@ -13,10 +13,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// versionLabels are the labels by which releases up to 0.7.0 know that a service in the mode "compose" has today's
-// behavior. Without them it was deployed by the rules of 0.3 or 0.4.
-var versionLabels = map[string]string{"shoal.corrections": "0.4", "shoal.behavior": "0.5"}
-
 // markEarlierRules gives the specs of 0.3 and 0.4 the label that guards their first deploy. As a label, the mark goes
 // along with a rollback or a restore.
 func markEarlierRules(snap *store.Snapshot) iter.Seq[cluster.Object] {
@@ -34,7 +30,7 @@ func markEarlierRules(snap *store.Snapshot) iter.Seq[cluster.Object] {
 func removeVersionLabels(snap *store.Snapshot) iter.Seq[cluster.Object] {
 	return editLabels(snap, func(labels map[string]string) bool {
 		had := len(labels)
-		for name := range versionLabels {
+		for name := range cluster.VersionLabels {
 			delete(labels, name)
 		}
 		return len(labels) != had
@@ -49,12 +45,12 @@ func ForPreviousRelease(t *cluster.Task) *cluster.Task {
 
 	t = cluster.ShallowCopy(t)
 	t.Labels = maps.Clone(t.Labels)
-	maps.Copy(t.Labels, versionLabels)
+	maps.Copy(t.Labels, cluster.VersionLabels)
 	return t
 }
 
 func hasVersionLabels(labels map[string]string) bool {
-	for name, value := range versionLabels {
+	for name, value := range cluster.VersionLabels {
 		if labels[name] != value {
 			return false
 		}

@@ -337,8 +337,16 @@ func TestFindings(t *testing.T) {
 			want: Finding{"MTU", OK, "cannot have IPv6", ""},
 		},
 		"too wide a tunnel": {
+			host: func(h *Host) {
+				h.MTU = func(string) (int, error) { return 1500, nil }
+				h.InterfaceWithAddr = func(netip.Addr) string { return "eth0" }
+			},
+			facts: func(f *Facts) { f.TunnelAddr = netip.MustParseAddr("10.0.0.1") },
+			want:  Finding{"MTU", Failure, "shoal-vx has 1500", "ip link set shoal-vx mtu 1450"},
+		},
+		"the tunnel of a stopped daemon": {
 			host: func(h *Host) { h.MTU = func(string) (int, error) { return 1500, nil } },
-			want: Finding{"MTU", Failure, "shoal-vx has 1500", "ip link set shoal-vx mtu 1450"},
+			want: Finding{"MTU", OK, "leaves 1450 for overlay networks", ""},
 		},
 		"tunnels over IPv6": {
 			host:  func(h *Host) { h.InterfaceWithAddr = func(netip.Addr) string { return "eth0" } },

@@ -231,7 +231,8 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 			"%s has %d bytes, and other nodes adapt to no fewer than %d", name, underlay, minMTU)
 	}
 
-	if tunnel, err := h.MTU("shoal-vx"); err == nil && tunnel > max(plain, minMTU) {
+	// A stopped daemon leaves its device behind, and nothing then says which interface carries the tunnels.
+	if tunnel, err := h.MTU("shoal-vx"); err == nil && f.TunnelAddr.IsValid() && tunnel > max(plain, minMTU) {
 		return finding(check, Failure, fmt.Sprintf("ip link set shoal-vx mtu %d", max(plain, minMTU)),
 			"%s has %d bytes and leaves %d for tunnels, but shoal-vx has %d: large packets are lost",
 			name, underlay, plain, tunnel)
