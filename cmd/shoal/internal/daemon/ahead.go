@@ -85,7 +85,7 @@ func sendOrRecall(client *http.Client, req *http.Request) (*http.Response, error
 	if req.Method != http.MethodGet {
 		DropReadAhead(ctx)
 	}
-	if req.Method != http.MethodGet || len(req.Header) > 0 {
+	if req.Method != http.MethodGet || len(req.Header) > 1 { // every request has a User-Agent
 		return client.Do(req)
 	}
 

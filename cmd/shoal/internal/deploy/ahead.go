@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -15,6 +16,20 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
+
+// LevelPath returns the request for what a change by this client means for the swarm's upgrade.
+func LevelPath() string { return fmt.Sprint(shoalapi.PathLevel, "?needs=", cluster.Level) }
+
+// checkUpgrade calls [Options.CheckUpgrade] once. It must precede the first change.
+func (d *Deployment) checkUpgrade(ctx context.Context) error {
+	check := d.opts.CheckUpgrade
+	if check == nil {
+		return nil
+	}
+
+	d.opts.CheckUpgrade = nil
+	return check(ctx)
+}
 
 // readAhead asks for all that an unchanged deploy reads. Each step still makes its own call, and reports its error.
 func (d *Deployment) readAhead(ctx context.Context) {
@@ -41,7 +56,7 @@ func (d *Deployment) readAhead(ctx context.Context) {
 		func(ctx context.Context) { _, _ = source.ListImages(ctx, cli, stack) },
 		func(ctx context.Context) { _, _ = build.AskForBuilders(ctx, cli, stack, nil) },
 		func(ctx context.Context) { daemon.ReadInfo(ctx, api) },
-		get(shoalapi.PathEdge), get(shoalapi.PathImages), get(shoalapi.PathVolumes), get("/volumes"),
+		get(shoalapi.PathEdge), get(shoalapi.PathImages), get(shoalapi.PathVolumes), get("/volumes"), get(LevelPath()),
 	)
 }
 

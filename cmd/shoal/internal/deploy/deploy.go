@@ -189,6 +189,9 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 	if err := daemon.CheckRole(ctx, d.cli, cluster.RoleOperator, d.opts.Stack); err != nil {
 		return err
 	}
+	if err := d.checkUpgrade(ctx); err != nil {
+		return err
+	}
 
 	// Errors in the files come first, since they need no swarm.
 	swarmErr := d.readSwarm(ctx)

@@ -62,6 +62,8 @@ type Options struct {
 	NoCache, Pull  bool
 	// PullsBuildable lets a pull take the registry's image for a service that also has a build section, as in Compose.
 	PullsBuildable bool
+	// CheckUpgrade, if set, can refuse the deploy by the answer to [LevelPath], which is read ahead.
+	CheckUpgrade func(context.Context) error
 	// Resolve says when a registry is asked what a tag means. TakesPushes asks always for the swarm's own tags.
 	Resolve     string
 	TakesPushes bool

@@ -85,6 +85,9 @@ func (d *Deployment) openPreview(ctx context.Context) error {
 	if d.opts.Preview.Name == "" {
 		return d.recognizePreview(ctx)
 	}
+	if err := d.checkUpgrade(ctx); err != nil {
+		return err
+	}
 
 	old, err := FetchPreview(ctx, d.cli, d.opts.Stack)
 	d.isNewPreview = errdefs.IsNotFound(err) || !old.KeepsVolumes()

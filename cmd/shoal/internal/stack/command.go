@@ -146,9 +146,7 @@ func (v correctionsValue) Set(value string) error {
 func runDeploy(
 	ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options, report *deploy.Report,
 ) error {
-	if err := checkUpgrade(ctx, dockerCLI); err != nil {
-		return err
-	}
+	opts.CheckUpgrade = func(ctx context.Context) error { return checkUpgrade(ctx, dockerCLI) }
 	if isSet(flags, "rehearse") {
 		return deploy.Rehearse(ctx, dockerCLI, opts)
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -36,8 +36,7 @@ func checkUpgradeFirst(sub *cobra.Command, cli *dryrun.Cli) {
 // an upgrade. Other failures are left to the command, which may first have errors in the files to report.
 func checkUpgrade(ctx context.Context, cli *dryrun.Cli) error {
 	var check shoalapi.LevelCheck
-	path := fmt.Sprint(shoalapi.PathLevel, "?needs=", cluster.Level)
-	_, err := daemon.DoJSON(ctx, cli.Cli, http.MethodGet, path, daemon.MaxShortResponse, &check)
+	_, err := daemon.DoJSON(ctx, cli.Cli, http.MethodGet, deploy.LevelPath(), daemon.MaxShortResponse, &check)
 
 	switch {
 	case errdefs.IsNotFound(err), errdefs.IsNotImplemented(err):
