@@ -421,6 +421,10 @@ func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *net
 				return fmt.Errorf("route to %s: %w", gw, err)
 			}
 		}
+
+		if err := ensureReplyRoute(nl, meshAddrs[i], *route); err != nil {
+			return err
+		}
 	}
 
 	if err := nl.RouteReplace(route); err != nil {
