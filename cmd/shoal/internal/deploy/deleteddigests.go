@@ -29,6 +29,7 @@ func (d *Deployment) warnOfDeletedDigests(ctx context.Context) error {
 		_, isKept := d.chooseImage(spec, true)
 		image := cluster.ImageOf(spec)
 		tag, digest := cluster.SplitDigest(image)
+		isKept = isKept && d.chooseResolve(spec) == ResolveChanged
 		if isKept && tag != "" && digest != "" && !cluster.IsSwarmImage(image) && !cluster.HasWrittenDigest(spec) {
 			keepers = append(keepers, spec.Name)
 			logins[image], _ = d.findLogin(image) // the submission reports that error

@@ -159,7 +159,8 @@ func (d *Deployment) withPendingBuilds() map[string]swarm.Service {
 // usePulledImage gives a spec the image that `compose pull` has found for its tag, and reports whether there is one.
 func (d *Deployment) usePulledImage(spec *swarm.ServiceSpec, skipsRegistry bool) bool {
 	entry, task := d.pending[spec.Name], &spec.TaskTemplate
-	if entry.PulledAs != task.ContainerSpec.Image || entry.Image == entry.Replaces || d.opts.Resolve != ResolveChanged {
+	isPulled := entry.PulledAs == task.ContainerSpec.Image && entry.Image != entry.Replaces
+	if !isPulled || d.chooseResolve(spec) != ResolveChanged {
 		return false
 	}
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/mount"
@@ -79,7 +80,8 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 
 	// Only a tag that has moved makes a change that the plan cannot show without the registry.
 	p := forOutline
-	if d.opts.ShowsProgress && d.opts.Resolve == ResolveAlways {
+	asksAlways := func(s swarm.ServiceSpec) bool { return d.chooseResolve(&s) == ResolveAlways }
+	if d.opts.ShowsProgress && slices.ContainsFunc(d.stack.Services, asksAlways) {
 		p = forReal
 	}
 

@@ -159,6 +159,17 @@ func (d *Deployment) findLogin(image string) (string, error) {
 	return auth, nil
 }
 
+// chooseResolve returns [Options.Resolve] for one service. `pull_policy: always` is --pull for that service. It does
+// not apply to a change of variables or to a one-off command, which must leave the running code as it is.
+func (d *Deployment) chooseResolve(spec *swarm.ServiceSpec) string {
+	isDeploy := d.redeploy == nil && !d.opts.IsForCommand && !d.onlyCompares
+	service := strings.TrimPrefix(spec.Name, d.stack.Name+"_")
+	if isDeploy && d.opts.Resolve == ResolveChanged && d.stack.PullsAlways(service) {
+		return ResolveAlways
+	}
+	return d.opts.Resolve
+}
+
 // chooseImage applies [Options.Resolve] to spec. It reports whether the swarm is to ask the registry, and
 // whether spec has got the image that the service has now.
 func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (asksRegistry, isLive bool) {
@@ -166,7 +177,7 @@ func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (a
 		return !skipsRegistry, false
 	}
 
-	c, old, resolve := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec, d.opts.Resolve
+	c, old, resolve := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec, d.chooseResolve(spec)
 	leavesBuild := spec.Labels[labelBuildContext] != "" && cluster.IsSwarmImage(cluster.ImageOf(&old))
 	isSame := old.Labels[convert.LabelImage] == c.Image && !leavesBuild
 

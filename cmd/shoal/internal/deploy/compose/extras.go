@@ -25,6 +25,7 @@ type extras struct {
 	aliases             map[string][]string   // by network, in addition to those of the files
 	tiedTo, volumesFrom []string              // see together.go
 	joinsNetwork        bool
+	pullsAlways         bool
 	dnsOptions          []string
 	swap, swappiness    *int64
 	memswapLimit        string // from which swap comes

@@ -9,8 +9,8 @@ import (
 func TestOneWarningForEachKind(t *testing.T) {
 	var out strings.Builder
 	loadText(t, `services:
-  a: {image: x, pull_policy: always, volumes: ["./a:/a:z", "./b:/b:ro,Z"]}
-  b: {image: x, pull_policy: always}
+  a: {image: x, pull_policy: never, volumes: ["./a:/a:z", "./b:/b:ro,Z"]}
+  b: {image: x, pull_policy: never}
   c: {build: ., pull_policy: never}
   d: {image: x, pull_policy: missing}
 `, Options{}, &out)

@@ -171,7 +171,7 @@ func TestFindingsOfTheReadingCompose(t *testing.T) {
 		"mem_swappiness: 101":              "4: error: services.a.mem_swappiness: ",
 		"label_file: none":                 "4: error: services.a.label_file: open",
 		"devices: [{target: /dev/a}]":      "4: error: services.a.devices: ",
-		"pull_policy: always":              "4: warning: services.a.pull_policy is ignored: only daily, weekly",
+		"pull_policy: never":               "4: warning: services.a.pull_policy is ignored: only daily, weekly",
 		"pull_policy: every_day":           `4: error: services.a.pull_policy: "every_day" has no interval`,
 
 		"pre_start: ./migrate":                              "4: error: services.a.pre_start must be a list",

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
-// readPullPolicy turns a policy that looks for a newer image from time to time into the label that does so.
+// readPullPolicy reads when a service looks for a newer image. A policy with an interval becomes the label for that.
 func (a *adapter) readPullPolicy(name string) {
 	policies := a.takeKey(name, "pull_policy")
 	if len(policies) == 0 {
@@ -40,6 +40,8 @@ func (a *adapter) readPullPolicy(name string) {
 	case a.IsComposeMode && (policy == "missing" || policy == "if_not_present"),
 		isBuilt && section.ForbidsPull(): // as a deploy does anyway
 	case mayPull && policy == "always": // the deploy obeys it
+	case a.IsComposeMode && !isBuilt && policy == "always":
+		a.extrasOf(name).pullsAlways = true
 	case !isPeriodic:
 		ignore(
 			"only daily, weekly and every_… turn on automatic image updates; for a newer image now, deploy with --pull")
@@ -60,6 +62,9 @@ func (a *adapter) readPullPolicy(name string) {
 		a.setLabel(name, cluster.LabelImageCheck, interval)
 	}
 }
+
+// PullsAlways reports whether a service that is not built has `pull_policy: always`.
+func (s *Stack) PullsAlways(service string) bool { return s.adapter.extrasOf(service).pullsAlways }
 
 // pullInterval returns the interval of a pull policy, if it is of a kind that has one.
 func pullInterval(policy string) (interval string, ok bool) {

@@ -207,7 +207,7 @@ func (e example) load(t *testing.T) (string, []finding) {
 	}
 
 	isBuilt := slices.ContainsFunc(stack.Builds(), func(b *Build) bool { return !b.IsIgnored })
-	return string(toJSON(t, []any{stack, isBuilt})), found
+	return string(toJSON(t, []any{stack, isBuilt, stack.PullsAlways("web")})), found
 }
 
 func TestReferenceHasEveryKey(t *testing.T) {
