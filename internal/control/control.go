@@ -58,6 +58,9 @@ type Manager struct {
 	// HostPrefixes returns the prefixes covered by this host's addresses and routes, which automatic subnet allocation
 	// avoids. It may be nil.
 	HostPrefixes func() ([]netip.Prefix, error)
+	// GatewayRoutes returns the networks that this host reaches through a gateway. Allocation avoids them while it can,
+	// since a VPN may route the whole pool. It may be nil.
+	GatewayRoutes func() ([]netip.Prefix, error)
 	// CheckNetworkName returns an error if one of this host's own networks has the name. It may be nil.
 	CheckNetworkName func(name string) error
 	// HasVolume reports whether this host has a volume of that name. It may be nil.

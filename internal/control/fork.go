@@ -47,6 +47,7 @@ func (c *Control) WithStore(m *Manager, records *store.Store) (*Control, *Manage
 		Leader:           m.Leader,
 		CheckDemote:      func(id string) error { return checkDemoteByRecords(records.Snapshot(), id) },
 		HostPrefixes:     m.HostPrefixes,
+		GatewayRoutes:    m.GatewayRoutes,
 		CheckFloating:    m.CheckFloating,
 		DNS:              m.DNS,
 		DescribeImage:    m.DescribeImage,

@@ -121,12 +121,9 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 
 	n := newNetwork(r)
 	n.ID = once.RecordID(ctx)
-	var hostPrefixes []netip.Prefix
-	if m.HostPrefixes != nil {
-		hostPrefixes, err = m.HostPrefixes()
-		if err != nil {
-			return "", err
-		}
+	host, err := m.readHostNetworks()
+	if err != nil {
+		return "", err
 	}
 
 	return n.ID, m.Update(ctx, func(tx *store.Tx) error {
@@ -141,7 +138,7 @@ func (c *Control) CreateNetwork(ctx context.Context, r apinetwork.CreateRequest)
 		}
 
 		n := n.Clone().(*cluster.Network)
-		if err := allocateNetwork(tx, n, hostPrefixes); err != nil {
+		if err := allocateNetwork(tx, n, host); err != nil {
 			return err
 		}
 

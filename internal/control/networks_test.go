@@ -191,6 +191,26 @@ func TestSubnetAvoidsHostRoutes(t *testing.T) {
 	}
 }
 
+func TestSubnetAvoidsGatewayRoutesWhileItCan(t *testing.T) {
+	for route, want := range map[string]string{"10.0.0.0/16": "10.1.0.0/24", "10.0.0.0/8": "10.0.1.0/24"} {
+		_, s := controltest.New(t, fakeRegistry{})
+		c := control.New(nil)
+		c.Activate(&control.Manager{
+			NodeID:        "node1id",
+			Store:         s,
+			ReadBarrier:   func(context.Context) error { return nil },
+			GatewayRoutes: func() ([]netip.Prefix, error) { return []netip.Prefix{netip.MustParsePrefix(route)}, nil },
+		})
+		if _, err := c.CreateNetwork(t.Context(), overlayRequest("a")); err != nil {
+			t.Fatal(err)
+		}
+
+		if got, _, _ := mustGetNetwork(t, s, "a").Subnet(); got.String() != want {
+			t.Errorf("with a route to %s: got the subnet %s, want %s", route, got, want)
+		}
+	}
+}
+
 func TestRefusedNetworks(t *testing.T) {
 	c, s := controltest.New(t, fakeRegistry{})
 	if _, err := c.CreateNetwork(t.Context(), overlayRequest("a")); err != nil {

@@ -17,9 +17,22 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
+// hostNetworks holds the results of [Manager.HostPrefixes] and [Manager.GatewayRoutes].
+type hostNetworks struct{ attached, routed []netip.Prefix }
+
+func (m *Manager) readHostNetworks() (host hostNetworks, err error) {
+	if m.HostPrefixes != nil {
+		host.attached, err = m.HostPrefixes()
+	}
+	if m.GatewayRoutes != nil && err == nil {
+		host.routed, err = m.GatewayRoutes()
+	}
+	return host, err
+}
+
 // allocateNetwork assigns the network's VNI and subnets. It rewrites [cluster.ClaimPools], which makes concurrent
 // allocations retry.
-func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Prefix) error {
+func allocateNetwork(tx *store.Tx, n *cluster.Network, host hostNetworks) error {
 	pools, exists := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimPools)
 	if !exists {
 		pools = &cluster.Claim{ID: cluster.ClaimPools}
@@ -51,7 +64,7 @@ func allocateNetwork(tx *store.Tx, n *cluster.Network, hostPrefixes []netip.Pref
 			"VXLAN identifier %d is in use by network %s: choose another one or leave the option %s out",
 			n.VNI(), c.OwnerName, cluster.OptionVNI)
 	}
-	if err := allocateSubnets(tx.Snapshot, n, pools, hostPrefixes); err != nil {
+	if err := allocateSubnets(tx.Snapshot, n, pools, host); err != nil {
 		return err
 	}
 
@@ -70,7 +83,7 @@ func allocateSubnets(
 	snap *store.Snapshot,
 	n *cluster.Network,
 	pools *cluster.Claim,
-	hostPrefixes []netip.Prefix,
+	host hostNetworks,
 ) error {
 	hasIPv4, hasIPv6 := false, false
 	var configs []swarm.IPAMConfig
@@ -94,7 +107,10 @@ func allocateSubnets(
 
 	if !hasIPv4 {
 		last, _ := netip.ParsePrefix(pools.OwnerName)
-		subnet, err := nextFreeSubnet(snap, last, hostPrefixes)
+		subnet, err := nextFreeSubnet(snap, last, slices.Concat(host.attached, host.routed))
+		if err != nil {
+			subnet, err = nextFreeSubnet(snap, last, host.attached)
+		}
 		if err != nil {
 			return err
 		}

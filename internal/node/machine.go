@@ -74,6 +74,8 @@ type Machine struct {
 	NetworkErr func(id string) error
 	// Routed returns the prefixes covered by the host's addresses and routes.
 	Routed func() ([]netip.Prefix, error)
+	// GatewayRoutes returns the networks that the host reaches through a gateway.
+	GatewayRoutes func() ([]netip.Prefix, error)
 	// Addrs returns the host's own addresses; see cluster.Node.
 	Addrs func() []netip.Addr
 	// UnsupportedLimits is for the same field of cluster.Node.

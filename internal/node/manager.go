@@ -54,6 +54,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		Dial:             n.machine.Dial,
 		Clock:            n.machine.Clock,
 		Routed:           n.machine.Routed,
+		GatewayRoutes:    n.machine.GatewayRoutes,
 		SingleNodeCause:  n.machine.SingleNodeCause,
 		CheckNetworkName: networkBackend{node: n}.checkSwarmName,
 		HasVolume:        n.hasVolume,

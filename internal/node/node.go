@@ -363,6 +363,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		PingNetwork:    kernel.Ping,
 		NetworkErr:     kernel.OverlayErr,
 		Routed:         kernel.HostPrefixes,
+		GatewayRoutes:  kernel.GatewayRoutes,
 		Addrs:          kernel.Addrs,
 		UplinkMTU:      kernel.UplinkMTU,
 		ReachedNodes:   kernel.ReachedNodes,

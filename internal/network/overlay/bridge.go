@@ -187,15 +187,35 @@ func (k *Kernel) HostPrefixes() ([]netip.Prefix, error) {
 		}
 
 		for _, r := range routes {
-			onLink := r.Gw == nil && r.Via == nil && len(r.MultiPath) == 0
-			ours := r.Protocol == routeProtocol // routes to tasks; callers know those subnets already
-			if onLink && !ours && !isDefaultRoute(&r) && prefixOf(r.Dst).Bits() > 1 {
+			if isOnLink(&r) && leadsToOtherNetwork(&r) {
 				used = append(used, prefixOf(r.Dst))
 			}
 		}
 	}
 
 	return used, nil
+}
+
+// GatewayRoutes returns the networks that the host reaches through a gateway, apart from its default routes.
+func (k *Kernel) GatewayRoutes() (routed []netip.Prefix, err error) {
+	routes, err := k.nl.RouteList(netlink.FAMILY_V4)
+	if err != nil {
+		return nil, fmt.Errorf("list routes: %w", err)
+	}
+
+	for _, r := range routes {
+		if !isOnLink(&r) && leadsToOtherNetwork(&r) {
+			routed = append(routed, prefixOf(r.Dst))
+		}
+	}
+	return routed, nil
+}
+
+func isOnLink(r *netlink.Route) bool { return r.Gw == nil && r.Via == nil && len(r.MultiPath) == 0 }
+
+// leadsToOtherNetwork excludes our routes to tasks, and the routes to all or half of the Internet.
+func leadsToOtherNetwork(r *netlink.Route) bool {
+	return r.Protocol != routeProtocol && !isDefaultRoute(r) && prefixOf(r.Dst).Bits() > 1
 }
 
 // ensureHost sets up the bridges of all local networks and enables IPv4 forwarding. Of the bridges, only the default

@@ -47,6 +47,12 @@ func TestRoutedIgnoresGatewayRoutes(t *testing.T) {
 		l.sh(h.Namespace, append([]string{"ip", "route", "add"}, strings.Fields(r)...)...)
 	}
 
+	routed, err := h.kernel.GatewayRoutes()
+	l.must(err)
+	if len(routed) != 1 || routed[0].String() != "10.0.0.0/8" {
+		t.Errorf("got the gateway routes %v, want 10.0.0.0/8", routed)
+	}
+
 	after, err := h.kernel.HostPrefixes()
 	l.must(err)
 	for _, p := range before {

@@ -123,7 +123,8 @@ type Config struct {
 	Clock    func() time.Time
 	// Routed returns the prefixes covered by the host's addresses and routes. It may be nil.
 	Routed func() ([]netip.Prefix, error)
-	// CheckNetworkName is as in [control.Manager].
+	// GatewayRoutes and CheckNetworkName are as in [control.Manager].
+	GatewayRoutes    func() ([]netip.Prefix, error)
 	CheckNetworkName func(name string) error
 	// HasVolume is as in [control.Manager].
 	HasVolume func(ctx context.Context, name string) bool
@@ -216,6 +217,7 @@ func Open(cfg Config) (*Manager, error) {
 		Applied:          func(nodeID string) uint64 { return m.dispatch.Applied(nodeID) },
 		WaitDemoted:      m.waitDemoted,
 		HostPrefixes:     cfg.Routed,
+		GatewayRoutes:    cfg.GatewayRoutes,
 		CheckNetworkName: cfg.CheckNetworkName,
 		HasVolume:        cfg.HasVolume,
 		DNS:              m.dns,
