@@ -32,9 +32,9 @@ RELEASE_GO ?= $(shell cat dist/pack/GOVERSION)
 
 # The tools are pinned Go modules, so they need no separate installation.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
-REVIVE      = github.com/mgechev/revive@v1.17.1
+REVIVE      = github.com/mgechev/revive@v1.18.0
 ACTIONLINT  = github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
-NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
+NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2
 
 # What the lab needs besides Go, and what the tests need besides that, as COMMAND-OR-FILE:DEBIAN-PACKAGE. None of these
 # packages starts or enables a service; those that would are unpacked into bin/ instead.
@@ -103,7 +103,7 @@ root:
 	@[ "$$(id -u)" = 0 ] || { echo "This needs root, for namespaces and containers: sudo make $(MAKECMDGOALS)" >&2; exit 1; }
 
 toolchain:
-	@command -v go >/dev/null || { echo "Go 1.26 is not in the PATH. Install it or, if sudo hides it, run:" >&2; \
+	@command -v go >/dev/null || { echo "Go 1.27 is not in the PATH. Install it or, if sudo hides it, run:" >&2; \
 		echo '  sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
 
 ##@ Try it, as root
@@ -413,7 +413,7 @@ bin/software/.made-long: bin/software/.made
 
 # docker/cli has no go.mod, so its language version is set by hand.
 docker-client:
-	@$(GOBUILD) -gcflags=github.com/docker/cli/cmd/docker=-lang=go1.26 -o bin/clients/docker github.com/docker/cli/cmd/docker
+	@$(GOBUILD) -gcflags=github.com/docker/cli/cmd/docker=-lang=go1.27 -o bin/clients/docker github.com/docker/cli/cmd/docker
 
 # Versions are pinned in go.mod, compat/compose and compat/testdata. The first build takes some minutes.
 clients: docker-client bin/prometheus ## Docker's client, buildx, Compose, Traefik, cAdvisor and Prometheus

@@ -28,5 +28,5 @@ check() {
 	done
 }
 
-check golang.org/x/vuln/cmd/govulncheck@v1.9.0 ./...
+check golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
 check ./dist/advisories

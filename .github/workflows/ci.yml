@@ -49,7 +49,7 @@ jobs:
       - run: |
           sudo chown -R 0:0 .
           docker run --rm --init --privileged --cgroupns=host -v /tmp -v /lib/modules:/lib/modules:ro \
-            -v "$PWD:/shoal" -w /shoal golang:1.26-bookworm sh -c "$TESTS"
+            -v "$PWD:/shoal" -w /shoal golang:1.27-bookworm sh -c "$TESTS"
 
   laptop:
     strategy:
@@ -69,7 +69,7 @@ jobs:
     if: github.ref_type == 'tag'
     needs: test
     runs-on: ubuntu-24.04
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6

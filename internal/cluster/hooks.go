@@ -103,7 +103,7 @@ func decodeHooks(text string) (hooks []Hook, err error) {
 	err = decoder.Decode(&hooks)
 
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		// From Go 1.27, the path begins with the hook's index in the list.
+		// The path begins with the hook's index in the list.
 		field := strings.TrimLeft(wrong.Field, "0123456789.")
 		if field == "" {
 			return nil, fmt.Errorf("unexpected %s", wrong.Value)

@@ -220,8 +220,8 @@ func TestEdgePassesWhatAPortPasses(t *testing.T) {
 		for seed := range seeds {
 			c := drawTransfer(rand.New(rand.NewPCG(seed, 0)))
 			if version == 1 && c.expects {
-				// From Go 1.26.11 and 1.27, the server begins no response to such a request while a read of its body
-				// waits. The reference names that limit.
+				// Go's server begins no response to such a request while a read of its body waits.
+				// The reference names that limit.
 				c.pauseAt = -1
 			}
 

@@ -16,7 +16,7 @@ import (
 
 const jsonSpace = " \t\r\n"
 
-// listIndex matches the position in a list, which a field's path has from Go 1.27. The line and column say the same.
+// listIndex matches the position in a list, which a field's path has. The line and column say the same.
 var listIndex = regexp.MustCompile(`\.\d+\b`)
 
 // explainJSONError returns the position and cause of an error from decoding data as a Config.
@@ -58,7 +58,7 @@ func explainSyntax(data []byte, err *json.SyntaxError) (offset int, cause string
 		return len(bytes.TrimRight(data, jsonSpace)), "the file ends too early: close every bracket and quote"
 	}
 
-	// From Go 1.27, the error points to the character's last byte.
+	// The error points to the character's last byte.
 	offset = int(err.Offset) - 1
 	for offset > 0 && !utf8.RuneStart(data[offset]) {
 		offset--

@@ -2,8 +2,7 @@
 // docs/internals/testing.md describes the speeds.
 //
 // The lab's tests mostly wait. So each gets a lab of its own, and several run at once, beside the other packages. Tests
-// that cannot have the race detector get a job of their own: those of files tagged !race, and before Go 1.27 those
-// that start a synctest bubble.
+// that cannot have the race detector get a job of their own: those of files tagged !race.
 //
 // Each leaf test or subtest counts once. A package that fails to build or crashes counts as one failure. The last
 // line of output is "N passed, N failed, N skipped". The exit code is 1 if anything failed or nothing ran.
@@ -18,7 +17,6 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -107,7 +105,7 @@ func run(ctx context.Context, c *counter, o options) error {
 		fmt.Printf("The changes since %s can affect: %s\n", base, pattern)
 	}
 
-	s.race, s.raceInBubbles = hasCompiler(ctx), canRaceInBubbles(runtime.Version())
+	s.race = hasCompiler(ctx)
 	if !s.race && speed != usual {
 		fmt.Println("The race detector needs a C compiler and there is none: running without it.")
 	}

@@ -25,7 +25,6 @@ type pkg struct {
 	namesakes  int    // how many packages before it have the same base
 	tests      []string
 	noRace     []string // those of tests that a race build leaves out
-	bubbles    []string // those of tests that start a synctest bubble
 	concurrent bool     // the package or its tests start goroutines or guard against them
 }
 
@@ -75,7 +74,7 @@ func listPackages(ctx context.Context) ([]pkg, error) {
 }
 
 func readPackage(dir string, files []string) (pkg, error) {
-	p, uses := pkg{dir: dir}, usedBy{}
+	p := pkg{dir: dir}
 	for _, name := range files {
 		const mode = parser.ParseComments | parser.SkipObjectResolution
 		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(dir, name), nil, mode)
@@ -83,7 +82,6 @@ func readPackage(dir string, files []string) (pkg, error) {
 			return pkg{}, err
 		}
 
-		uses.add(file)
 		p.concurrent = p.concurrent || isConcurrent(file)
 		if !strings.HasSuffix(name, "_test.go") {
 			continue
@@ -95,7 +93,6 @@ func readPackage(dir string, files []string) (pkg, error) {
 		}
 	}
 
-	p.bubbles = uses.findBubbles(p.tests)
 	return p, nil
 }
 

@@ -33,8 +33,6 @@ type suite struct {
 	shards   shardList
 	affected []affectedTests
 	race     bool // the race detector is available
-
-	raceInBubbles bool // it also works in synctest bubbles
 }
 
 // job is one run of a package's test program.
@@ -240,12 +238,7 @@ func splitLab(whole job, tests []string, below string, pages []string) []job {
 
 // splitByRace gives the tests that cannot have the race detector a job of their own.
 func (s suite) splitByRace(whole job, tests []string, below string) []job {
-	bubbles := filter(tests, func(name string) bool {
-		return !s.raceInBubbles && slices.Contains(whole.pkg.bubbles, name)
-	})
-	noRace := filter(tests, func(name string) bool {
-		return slices.Contains(whole.pkg.noRace, name) || slices.Contains(bubbles, name)
-	})
+	noRace := filter(tests, func(name string) bool { return slices.Contains(whole.pkg.noRace, name) })
 	if !whole.race || len(noRace) == 0 {
 		whole.tests = tests
 		return []job{whole}
@@ -258,9 +251,6 @@ func (s suite) splitByRace(whole job, tests []string, below string) []job {
 	if len(noRace) == len(tests) {
 		return []job{plain}
 	}
-
-	// The race build has the bubbles too. They lead, because -skip heeds the first match.
-	whole.skip = strings.Trim(matchExactly(bubbles...)+"|"+whole.skip, "|")
 	return []job{whole, plain}
 }
 

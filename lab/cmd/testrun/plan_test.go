@@ -26,11 +26,6 @@ func TestReadPackage(t *testing.T) {
 			pkg{tests: []string{"FuzzA"}, noRace: []string{"FuzzA"}}},
 		{"with and without it", "", "//go:build linux && (race || !race)\n\npackage a\nfunc TestA() {}",
 			pkg{tests: []string{"TestA"}}},
-		{"a bubble", "", "package a\nfunc TestA() { synctest.Test() }\nfunc TestB() { other.Test() }",
-			pkg{tests: []string{"TestA", "TestB"}, bubbles: []string{"TestA"}}},
-		{"a bubble behind helpers", "func (r rig) play() { synctest.Test() }",
-			"package a\nfunc TestA() { each(run) }\nfunc run() { r.play(); run() }",
-			pkg{tests: []string{"TestA"}, bubbles: []string{"TestA"}}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -70,39 +65,6 @@ func exampleSuite(race bool) suite {
 			"lab":    {raceOnly, "TestChaos", "TestPages/zones"},
 		},
 		race: race,
-	}
-}
-
-func TestBubblesGetTheRaceDetectorOnlyWhereItWorks(t *testing.T) {
-	for goVersion, want := range map[string][]string{
-		"go1.26.8": {
-			"race0/a.test run= skip=^TestBubble$|^TestBubble$/^slow$",
-			"plain0/a.test run=^TestBubble$ skip=^TestBubble$/^slow$",
-		},
-		"go1.27.3": {"race0/a.test run= skip=^TestBubble$/^slow$"},
-	} {
-		p := pkg{dir: "a", base: "a", concurrent: true}
-		p.tests, p.bubbles = []string{"TestBusy", "TestBubble"}, []string{"TestBubble"}
-		s := suite{
-			packages:      []pkg{p},
-			ci:            testList{"a": {"TestBubble"}},
-			long:          testList{"a": {"TestBubble/slow"}},
-			race:          true,
-			raceInBubbles: canRaceInBubbles(goVersion),
-		}
-		jobs, err := s.planJobs(full, "")
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		var got []string
-		for _, j := range jobs {
-			got = append(got, strings.TrimPrefix(j.program(), "bin/tests/")+" run="+j.run+" skip="+j.skip)
-		}
-
-		if d := cmp.Diff(want, got); d != "" {
-			t.Errorf("%s: %s", goVersion, d)
-		}
 	}
 }
 
