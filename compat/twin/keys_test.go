@@ -21,6 +21,8 @@ var keysWithoutCase = map[string]string{
 	"logging":    unseen,
 	"privileged": "this dockerd cannot start such a container where root lacks a capability",
 	"pre_start":  "this Compose does not have it yet",
+
+	"pull_policy": "the history pull-policy-always compares it, since it takes a push",
 }
 
 func TestEveryKeyHasACaseOrAReason(t *testing.T) {

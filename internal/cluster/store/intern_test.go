@@ -126,8 +126,13 @@ func TestStatusAfterTheYear9999IsReadable(t *testing.T) {
 	task.Status.State = swarm.TaskStateRunning
 	want, _ := Marshal(task)
 
-	task.Status.Timestamp = time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC)
+	// Today's encoder refuses such a time.
+	task.Status.Timestamp = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 	stored, _ := Marshal(task)
+	readable, _ := Marshal("9999-01-01T00:00:00Z")
+	unreadable, _ := Marshal("10000-01-01T00:00:00Z")
+	stored = bytes.Replace(stored, readable, unreadable, 1)
+
 	decoded, err := newInterner(1).decode(cluster.KindTask, stored)
 	if err != nil {
 		t.Fatal(err)

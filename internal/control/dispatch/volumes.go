@@ -289,7 +289,7 @@ func checkVolumeReports(reports map[string]cluster.VolumeReport) error {
 	for id, r := range reports {
 		b, err := store.Marshal(r)
 		if err == nil {
-			err = store.Unmarshal(b, &r) // a time after the year 9999 can be written but not read
+			err = store.Unmarshal(b, &r) // the store must be able to read it back
 		}
 		if err == nil {
 			err = checkReportTexts(r)

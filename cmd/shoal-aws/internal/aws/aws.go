@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -71,7 +70,7 @@ func New(cfg cloud.Config, transport *http.Transport, getenv func(string) string
 		Credentials: c.credentials,
 		HTTPClient:  &http.Client{Transport: transport, Timeout: requestTimeout},
 		APIOptions: []func(*middleware.Stack) error{func(s *middleware.Stack) error {
-			return s.Initialize.Add(middleware.InitializeMiddlewareFunc("refusals", c.handleRefusal), middleware.Before)
+			return s.Initialize.Add(middleware.InitializeMiddlewareFunc("refusals", handleRefusal), middleware.Before)
 		}},
 	}
 	if cfg.Endpoint != "" {
@@ -87,9 +86,8 @@ func New(cfg cloud.Config, transport *http.Transport, getenv func(string) string
 	return c
 }
 
-// handleRefusal drops credentials that AWS considers expired. It also strips the request's ID from the error, so that
-// a lasting problem keeps its text and is logged once.
-func (c *Client) handleRefusal(
+// handleRefusal strips the request's ID from the error, so that a lasting problem keeps its text and is logged once.
+func handleRefusal(
 	ctx context.Context,
 	in middleware.InitializeInput,
 	next middleware.InitializeHandler,
@@ -98,10 +96,6 @@ func (c *Client) handleRefusal(
 	refusal, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
 		return out, metadata, err
-	}
-
-	if strings.HasPrefix(refusal.ErrorCode(), "ExpiredToken") {
-		c.credentials.Invalidate()
 	}
 
 	return out, metadata, refusal

@@ -191,8 +191,7 @@ func testCredentials(f *fixture) {
 
 	f.must(get(f.manager))
 	f.Edit(func(s *awstest.State) { s.Session++ })
-	f.wantError(get(f.manager), "ExpiredToken")
-	f.must(get(f.manager))
+	f.must(get(f.manager)) // the SDK replaces the expired credentials
 
 	env := map[string]string{"AWS_ACCESS_KEY_ID": "manager.1", "AWS_SECRET_ACCESS_KEY": "stand-in"}
 	f.must(get(f.newClient(9, env)))
