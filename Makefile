@@ -34,7 +34,7 @@ RELEASE_GO ?= $(shell cat dist/pack/GOVERSION)
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
 REVIVE      = github.com/mgechev/revive@v1.18.0
 ACTIONLINT  = github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
-NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.49.2
+NFPM        = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 
 # What the lab needs besides Go, and what the tests need besides that, as COMMAND-OR-FILE:DEBIAN-PACKAGE. None of these
 # packages starts or enables a service; those that would are unpacked into bin/ instead.
