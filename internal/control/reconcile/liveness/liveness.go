@@ -97,7 +97,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 		return reconcile.Plan{}
 	}
 
-	if n.IsTooOld() && n.Status.State != swarm.NodeStateDown && n.Spec.Availability != swarm.NodeAvailabilityDrain {
+	if awaitsUpgrade(n) {
 		plan := planStatus(n, swarm.NodeStateDisconnected, tooOldMessage, "its version is refused")
 		plan.ReplanAt = env.Now.Add(pollInterval)
 		return plan
@@ -148,6 +148,13 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
+}
+
+// awaitsUpgrade reports whether a node that is too old keeps its tasks. One that is known only from a backup does not,
+// since it may have been lost with its swarm.
+func awaitsUpgrade(n *cluster.Node) bool {
+	isDrained := n.Spec.Availability == swarm.NodeAvailabilityDrain
+	return n.IsTooOld() && n.Status.State != swarm.NodeStateDown && !isDrained && !n.IsUnheard()
 }
 
 // nextLook returns the last whole second before a deadline, and after that the deadline itself. A live node has been

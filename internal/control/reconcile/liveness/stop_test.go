@@ -132,3 +132,13 @@ func TestANodeThatIsTooOldKeepsItsTasks(t *testing.T) {
 		s.expectAfter(0, want)
 	}
 }
+
+func TestANodeOfAnOldBackupGoesDown(t *testing.T) {
+	s := newStoppedSwarm(t)
+	s.stoppedAt = time.Time{}
+	clear(s.Heard)
+	plantest.Change(s.Swarm, "n1", func(n *cluster.Node) {
+		n.Level, n.Status.Message = cluster.PreviousLevel-1, cluster.NodeUnheardMessage
+	})
+	s.expectAfter(time.Minute, swarm.NodeStateDown)
+}
