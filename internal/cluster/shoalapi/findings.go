@@ -1,0 +1,48 @@
+package shoalapi
+
+// PlanFinding is something that a person should know before an operation on a stack begins.
+type PlanFinding struct {
+	// Code names the cause for programs, such as "protected-stack".
+	Code     FindingCode
+	Severity Severity
+	// Text states the finding in plain sentences. It quotes no secret.
+	Text   string
+	Remedy Remedy `json:"Remedy,omitzero"`
+}
+
+// FindingCode is the cause of a [PlanFinding].
+type FindingCode string
+
+// Severity is what follows from a [PlanFinding].
+type Severity string
+
+// The values of [Severity].
+const (
+	SeverityNote     Severity = "note"     // it is part of the plan
+	SeverityWarning  Severity = "warning"  // it is allowed, or the stack asks no questions
+	SeverityQuestion Severity = "question" // a client asks its user if it can, and otherwise warns
+	SeverityRefusal  Severity = "refused"  // the operation does not begin
+)
+
+// Remedy says how to avoid or accept a [PlanFinding]. The command line words it as a flag or a command, and the console
+// as a button.
+type Remedy struct {
+	// Text is a sentence for what only a person can do, such as a change of the files.
+	Text string `json:",omitempty"`
+	// Allow is the value of --allow that accepts the finding.
+	Allow string `json:",omitempty"`
+	// Action is another request that settles the finding, and Targets has the names of its objects.
+	Action  RemedyAction `json:",omitempty"`
+	Targets []string     `json:",omitempty"`
+}
+
+// RemedyAction is a request that a [Remedy] offers.
+type RemedyAction string
+
+// The values of [RemedyAction].
+const (
+	ActionUnprotect    RemedyAction = "unprotect"     // end the protection of a stack
+	ActionDeploy       RemedyAction = "deploy"        // deploy services from the stack's files
+	ActionRunJob       RemedyAction = "run-job"       // run a job
+	ActionRemoveSecret RemedyAction = "remove-secret" // delete a secret
+)
