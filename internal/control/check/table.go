@@ -1,0 +1,58 @@
+package check
+
+import "shoal.dev/shoal/internal/cluster/shoalapi"
+
+// The codes of the findings of start, stop, restart and remove.
+const (
+	ProtectedStack    shoalapi.FindingCode = "protected-stack"    // a removal of a protected stack's services
+	BeingRemoved      shoalapi.FindingCode = "being-removed"      // the stack's removal is still under way
+	NamedJob          shoalapi.FindingCode = "named-job"          // a job cannot be started, stopped or restarted
+	ScheduledJob      shoalapi.FindingCode = "scheduled-job"      // a job keeps to its schedule
+	GlobalService     shoalapi.FindingCode = "global-service"     // a global service cannot be stopped
+	NoReplicas        shoalapi.FindingCode = "no-replicas"        // the revision gives a stopped service no replicas
+	NothingToStart    shoalapi.FindingCode = "nothing-to-start"   // the same for all services of a start
+	NothingToRemove   shoalapi.FindingCode = "nothing-to-remove"  // no service is stopped
+	FailedMigration   shoalapi.FindingCode = "failed-migration"   // a migration has the code of a failed revision
+	FreshFiles        shoalapi.FindingCode = "fresh-files"        // a start-first restart cannot keep a container's files
+	UncoveredPath     shoalapi.FindingCode = "uncovered-path"     // a removal takes the login from a path
+	MissingVariables  shoalapi.FindingCode = "missing-variables"  // the caller's folder lacks values that a removal deletes
+	UnstoredVariables shoalapi.FindingCode = "unstored-variables" // the same for a caller without a folder
+	AdminSettings     shoalapi.FindingCode = "admin-settings"     // an operator could not deploy a service again
+	KeptObject        shoalapi.FindingCode = "kept-object"        // a removal keeps a secret, a config or variables
+	KeptRestrictions  shoalapi.FindingCode = "kept-restrictions"  // a later deploy keeps something closed
+	KeptVolumes       shoalapi.FindingCode = "kept-volumes"       // a removal keeps the stack's data
+	LostRevisions     shoalapi.FindingCode = "lost-revisions"     // a removal deletes the stored Compose files
+	LostCheckpoints   shoalapi.FindingCode = "lost-checkpoints"   // a removal deletes the code that checkpoints need
+)
+
+const (
+	note     = shoalapi.SeverityNote
+	warning  = shoalapi.SeverityWarning
+	question = shoalapi.SeverityQuestion
+	refusal  = shoalapi.SeverityRefusal
+)
+
+// row has the severity of a finding for each kind of [Caller].
+type row struct{ docker, usual, protected shoalapi.Severity }
+
+var table = map[shoalapi.FindingCode]row{
+	ProtectedStack:    {refusal, refusal, refusal},
+	BeingRemoved:      {refusal, refusal, refusal},
+	NamedJob:          {refusal, refusal, refusal},
+	ScheduledJob:      {note, note, note},
+	GlobalService:     {refusal, refusal, refusal},
+	NoReplicas:        {warning, warning, warning},
+	NothingToStart:    {refusal, refusal, refusal},
+	NothingToRemove:   {note, note, note},
+	FailedMigration:   {warning, warning, warning},
+	FreshFiles:        {warning, warning, warning},
+	UncoveredPath:     {question, question, question},
+	MissingVariables:  {question, refusal, refusal},
+	UnstoredVariables: {warning, warning, warning},
+	AdminSettings:     {warning, warning, warning},
+	KeptObject:        {note, note, note},
+	KeptRestrictions:  {note, note, note},
+	KeptVolumes:       {note, note, note},
+	LostRevisions:     {note, note, note},
+	LostCheckpoints:   {note, note, note},
+}
