@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/intent"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -18,6 +19,8 @@ const (
 	maxFindings = 5
 	// RollbackMemory is how long the failure of an update is reported after its rollback.
 	RollbackMemory = time.Hour
+	// maxListedVariables is how many variables a finding names.
+	maxListedVariables = 3
 )
 
 // Evidence is the part of a store's snapshot that a diagnosis reads.
@@ -30,6 +33,8 @@ type Evidence interface {
 	HasUsablePort(*cluster.Service) bool
 	Swarm() *cluster.Swarm
 	RestorableCheckpoints(stack string) iter.Seq2[*cluster.Volume, cluster.Checkpoint]
+	Revisions(stack string) []*cluster.Config
+	VariablesForDeploy(stack string) *cluster.Variables
 	Edge() *cluster.Edge
 	Certificate(host string) (*cluster.Certificate, bool)
 }
@@ -180,15 +185,56 @@ func (d *diagnosis) checkRecentRevision() {
 	}
 }
 
-// describeWayBack returns the command that takes a stack's latest revision back.
+// describeWayBack says how to take a stack's latest revision back.
 func (d *diagnosis) describeWayBack(stack string, revision int) string {
+	variables, isAll := d.findChangedVariables(stack)
+	if isAll {
+		return fmt.Sprintf("to go back, store the earlier value of %s, which a rollback would not do", variables)
+	}
+
 	advice := "to go back, run: shoal stack rollback " + stack
 	for _, c := range d.snap.RestorableCheckpoints(stack) {
 		if c.Before == revision {
-			return fmt.Sprintf("%s (if it has migrated the data, add --with-data --before %d)", advice, revision)
+			advice += fmt.Sprintf(" (if it has migrated the data, add --with-data --before %d)", revision)
+			break
 		}
 	}
+
+	if variables != "" {
+		advice += "; that keeps the new value of " + variables
+	}
 	return advice
+}
+
+// findChangedVariables lists the stored variables that a stack's latest revision has changed and that a rollback keeps.
+// It also reports whether the revision has changed nothing else for the service.
+func (d *diagnosis) findChangedVariables(stack string) (list string, isAll bool) {
+	stored, configs := d.snap.VariablesForDeploy(stack), d.snap.Revisions(stack)
+	if len(configs) < 2 || stored.Number == 0 {
+		return "", false
+	}
+
+	earlier, earlierErr := cluster.ParseRevision(&configs[len(configs)-2].Spec)
+	latest, latestErr := cluster.ParseRevision(&configs[len(configs)-1].Spec)
+	if cmp.Or(earlierErr, latestErr) != nil || earlier.Variables == nil || latest.Variables == nil {
+		return "", false
+	}
+
+	var names []string
+	undeployed := stored.ChangedSince(*latest.Variables)
+	for _, id := range stored.ChangedSince(*earlier.Variables) {
+		_, goesBack := earlier.Variables.FindImageVariable(id)
+		if !goesBack && !slices.Contains(undeployed, id) {
+			names = append(names, id.String())
+		}
+	}
+	if len(names) == 0 {
+		return "", false
+	}
+
+	had, has := earlier.Services[d.service.Spec.Name], latest.Services[d.service.Spec.Name]
+	hasSameFiles := slices.Equal(earlier.Files, latest.Files) && slices.Equal(earlier.Attachments, latest.Attachments)
+	return text.ListSome(names, maxListedVariables), hasSameFiles && cluster.ImageOf(&had) == cluster.ImageOf(&has)
 }
 
 // checkKilledTasks adds that a task had to be killed as it fell asleep, or when it was replaced a short time ago.

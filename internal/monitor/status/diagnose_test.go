@@ -266,6 +266,43 @@ func TestCrashesSoonAfterADeployNameItsRevision(t *testing.T) {
 	s.expect("exit: ")
 }
 
+func TestACrashAfterAChangedVariableGetsNoRollbackAsAdvice(t *testing.T) {
+	s := newSite(t)
+	s.change(func(web *cluster.Service) { web.Spec.Labels[cluster.LabelStack] = "shop" })
+	s.Put(&cluster.Stack{ID: "shop", Outcomes: []cluster.Outcome{{Number: 2, LiveAt: s.Now, Changed: []string{"web"}}}})
+	s.addTask(1, swarm.TaskStateFailed, hasError("exit 1"))
+
+	id := cluster.VariableID{File: cluster.DotEnv, Name: "WORKERS"}
+	stored := cluster.VariableSet{Number: 2, Variables: []cluster.Variable{{VariableID: id, ChangedIn: 2}}}
+	s.Put(&cluster.Variables{Stack: "shop", VariableSet: stored})
+
+	putRevision := func(number int, file string) {
+		revision := cluster.Revision{
+			Files:     []cluster.File{{Name: "compose.yaml", Text: file}},
+			Variables: &cluster.VariableUse{Number: uint64(number), Stored: []cluster.VariableID{id}},
+		}
+		spec, _, err := revision.Config("shop", number)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		config := &cluster.Config{}
+		if old, exists := s.Store.Snapshot().ConfigByName(spec.Name); exists {
+			config = cluster.ShallowCopy(old)
+		}
+		config.ID, config.Spec = spec.Name, spec
+		s.Put(config)
+	}
+
+	const crash = "new-crash: it crashes since revision 2 changed it; to go back, "
+	putRevision(1, "first")
+	putRevision(2, "first")
+	s.expect("exit: ", crash+"store the earlier value of WORKERS, which a rollback would not do")
+
+	putRevision(2, "second")
+	s.expect("exit: ", crash+"run: shoal stack rollback shop; that keeps the new value of WORKERS")
+}
+
 func TestAKilledTaskIsReportedUntilTheServiceHasInit(t *testing.T) {
 	s := newSite(t)
 	s.change(deploySafely)
