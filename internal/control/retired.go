@@ -130,7 +130,17 @@ func (v FileVersion) checkRedeploy(snap *store.Snapshot, oldLabels, labels map[s
 		return nil
 	}
 
-	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(
-		"the stack has a value of %[1]s %[2]s that '%[1]s rotate' has replaced: put the current value into its file, "+
-			"or go back to the old one with 'shoal %[1]s rotate %[2]s FILE'", v.kind, v.name))
+	return &RetiredValueError{kind: v.kind, name: v.name}
 }
+
+// RetiredValueError refuses a deploy that would bring back a value which a rotation has replaced.
+type RetiredValueError struct{ kind, name string }
+
+func (e *RetiredValueError) Error() string {
+	return fmt.Sprintf(
+		"the stack has a value of %[1]s %[2]s that '%[1]s rotate' has replaced: put the current value into its file, "+
+			"its variable or its content in the Compose file, or rotate the %[1]s back to the old value", e.kind, e.name)
+}
+
+// Unwrap returns the error's class.
+func (*RetiredValueError) Unwrap() error { return errdefs.ErrFailedPrecondition }

@@ -3,6 +3,7 @@ package stacks
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/moby/moby/api/types/network"
@@ -149,6 +150,13 @@ func storeFile[Record cluster.Object, Spec any](
 	}
 
 	err := update(ctx, old.Key(), old.GetMeta().Version.Index, spec)
+
+	// Stored files still have the value from before a rotation. That must not block the change of another variable.
+	if _, isRetired := errors.AsType[*control.RetiredValueError](err); isRetired && sub.BasedOn != 0 {
+		sub.warn("%s %s keeps its rotated value, which its variable or the Compose file still lacks", kind, name)
+		return nil
+	}
+
 	if latest, _ := find(d.snapshot(), name); latest.Key() != old.Key() {
 		sub.act("Rotating %s %s", kind, name)
 	}
