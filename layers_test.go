@@ -47,6 +47,7 @@ var limits = []limit{
 	{"internal/cluster/shoalapi", []string{"internal/cluster", "internal/cluster/sleep", "internal/cluster/intent"}},
 	{"internal/cluster/intent", []string{"internal/cluster", "internal/cluster/sleep"}},
 	{"internal/cluster/cloudinfo", []string{"internal/cluster"}},
+	{"internal/cluster/published", []string{"internal/cluster", "internal/cluster/cloudinfo"}},
 	{"internal/cluster/mask", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/cluster/preview", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/monitor/status", []string{"internal/cluster", "internal/cluster/shoalapi", "internal/cluster/intent"}},
@@ -184,6 +185,7 @@ func deploying(more ...string) []string {
 	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
 		"cmd/shoal/internal/advice", "cmd/shoal/internal/tasklog", "internal/cluster/mask",
 		"internal/cluster/cloudinfo", "internal/cluster/httproute/labels", "internal/cluster/preview",
+		"internal/cluster/published",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
 		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status", "internal/cluster/intent")
 }

@@ -9,28 +9,20 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/cloudinfo"
+	"shoal.dev/shoal/internal/cluster/published"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // maxAddresses is the number of addresses that are shown for a service. A range of ports can have thousands.
 const maxAddresses = 6
-
-// schemes has the container ports that are shown as URLs, which a terminal lets a person open.
-var schemes = map[uint32]string{
-	80: "http://", 3000: "http://", 4000: "http://", 5000: "http://", 8000: "http://", 8080: "http://",
-	8081: "http://", 8888: "http://", 443: "https://", 8443: "https://",
-}
 
 // addressBook knows where services are reached. It leaves out what the daemon does not tell.
 type addressBook struct {
@@ -88,40 +80,17 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 		}
 	}
 
-	hasListener := cloudinfo.Listeners(s)
-	addPort := func(node string, port swarm.PortConfig) {
-		switch {
-		case b.balancer != "" && hasListener(port):
-			add(formatPort(b.balancer, port))
-		case b.balancer != "" && !b.isForPrograms: // the template's security group closes such a port
-			add(formatPort(node, port) + " (not on the load balancer)")
-		default:
-			add(formatPort(node, port))
-		}
-	}
-
 	for _, route := range b.routes {
 		if slices.Contains(strings.Split(route.Service, ","), s.Spec.Name) { // services can share a route
 			add(b.describeRoute(route))
 		}
 	}
 
-	publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // the daemon has checked the labels
-	ports := slices.SortedFunc(slices.Values(s.Endpoint.Ports), func(a, b swarm.PortConfig) int {
-		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.PublishedPort, b.PublishedPort))
-	})
-	for _, port := range ports {
-		if port.PublishMode != swarm.PortConfigPublishModeHost {
-			options, _ := publishing.For(port)
-			addPort(b.findMeshHost(ctx, options), port)
-		}
-	}
-
-	for _, t := range tasks {
-		for _, port := range t.Status.PortStatus.Ports {
-			if t.Status.State == swarm.TaskStateRunning && port.PublishMode == swarm.PortConfigPublishModeHost {
-				addPort(b.findNodeAddress(ctx, func(n swarm.Node) bool { return n.ID == t.NodeID }), port)
-			}
+	for _, address := range b.listHosts(ctx).List(s, tasks) {
+		if address.BypassesBalancer && !b.isForPrograms { // the template's security group closes such a port
+			add(address.String() + " (not on the load balancer)")
+		} else {
+			add(address.String())
 		}
 	}
 
@@ -142,17 +111,7 @@ func (b *addressBook) find(ctx context.Context, s *swarm.Service, tasks []swarm.
 func FindPortAddress(
 	ctx context.Context, cli command.Cli, s *swarm.Service, nodeID string, port swarm.PortConfig,
 ) string {
-	book := readAddressBook(ctx, cli)
-	publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // the daemon has checked the labels
-	options, _ := publishing.For(port)
-
-	host := book.findMeshHost(ctx, options)
-	if port.PublishMode == swarm.PortConfigPublishModeHost {
-		host = book.findNodeAddress(ctx, func(n swarm.Node) bool { return n.ID == nodeID })
-	}
-	if hasListener := cloudinfo.Listeners(s); hasListener(port) {
-		host = cmp.Or(book.balancer, host)
-	}
+	host := readAddressBook(ctx, cli).listHosts(ctx).Finder(s)(nodeID, port).Host
 	return net.JoinHostPort(cmp.Or(host, "0.0.0.0"), fmt.Sprint(port.PublishedPort))
 }
 
@@ -172,41 +131,13 @@ func (b *addressBook) describeRoute(route cluster.EdgeRoute) string {
 	return address
 }
 
-// findMeshHost returns an address that serves a port of the routing mesh.
-func (b *addressBook) findMeshHost(ctx context.Context, options *cluster.Publishing) string {
-	switch {
-	case !options.IsRestricted():
-		return b.host
-	case options.At[0].IsSingleIP():
-		return options.At[0].Addr().String()
+func (b *addressBook) listHosts(ctx context.Context) published.Hosts {
+	listNodes := func() []swarm.Node {
+		if b.nodes == nil {
+			list, _ := b.api.NodeList(ctx, client.NodeListOptions{})
+			b.nodes = list.Items
+		}
+		return b.nodes
 	}
-
-	found := b.findNodeAddress(ctx, func(n swarm.Node) bool {
-		address, err := netip.ParseAddr(n.Status.Addr)
-		return err == nil && n.Status.State == swarm.NodeStateReady && options.ListensOn(address)
-	})
-	if found == "" {
-		return options.At[0].String()
-	}
-	return found
-}
-
-// findNodeAddress returns the address of the first node that fits, or "".
-func (b *addressBook) findNodeAddress(ctx context.Context, fits func(swarm.Node) bool) string {
-	if b.nodes == nil {
-		list, _ := b.api.NodeList(ctx, client.NodeListOptions{})
-		b.nodes = list.Items
-	}
-	if i := slices.IndexFunc(b.nodes, fits); i >= 0 {
-		return b.nodes[i].Status.Addr
-	}
-	return ""
-}
-
-func formatPort(host string, port swarm.PortConfig) string {
-	address := net.JoinHostPort(cmp.Or(host, "NODE"), strconv.FormatUint(uint64(port.PublishedPort), 10))
-	if port.Protocol != "" && port.Protocol != network.TCP {
-		return address + "/" + string(port.Protocol)
-	}
-	return schemes[port.TargetPort] + address
+	return published.Hosts{Default: b.host, Balancer: b.balancer, ListNodes: listNodes}
 }
