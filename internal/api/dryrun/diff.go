@@ -72,7 +72,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(c.diffSleep(), nil),
 		add(c.diffServices()),
 		add(c.diffVolumes()),
-		add(diffRecords(c, "node", func(n *cluster.Node) (string, any) { return n.Description.Hostname, n.Spec })),
+		add(c.diffNodes()),
 		add(diffRecords(c, kindPlace, summarizePlace)),
 		add(diffRecords(c, kindEdge, summarizeEdge)),
 		add(diffRecords(c, "certificate", summarizeCertificate)),

@@ -26,23 +26,28 @@ func movesInDrain(v cluster.VolumeStatus) bool {
 	return !v.Lost && len(v.UsedBy) > 0 && !cluster.IsAnchor(v.Name)
 }
 
-// warnOfAnchors names the tasks that cannot leave a drained node, because they use its folders.
-func warnOfAnchors(ctx context.Context, cli command.Cli, node string) {
+// warnOfStayingData names the data that a drain leaves on its node: folders that tasks use, and volumes that none does.
+func warnOfStayingData(ctx context.Context, cli command.Cli, node string) {
 	all, _ := fetchVolumes(ctx, cli, "") // the drain has succeeded, and the tasks tell the same
 	for _, v := range all {
-		if cluster.IsAnchor(v.Name) && len(v.UsedBy) > 0 && (v.Home == node || strings.HasPrefix(v.HomeID, node)) {
+		switch isHere := v.Home == node || strings.HasPrefix(v.HomeID, node); {
+		case !isHere:
+		case !cluster.IsAnchor(v.Name) && len(v.UsedBy) == 0 && !v.Lost && v.Moving == nil:
+			fmt.Fprintf(cli.Err(), "WARNING: volume %s stays on %s, because no task needs it now. "+
+				"Before you switch the node off, run: shoal volume move %s NODE\n", v.Name, v.Home, v.Ref)
+		case cluster.IsAnchor(v.Name) && len(v.UsedBy) > 0:
 			fmt.Fprintf(cli.Err(), "WARNING: %s will wait for a folder of %s: to go on elsewhere, copy it, then run "+
 				"shoal volume move %s NODE\n", strings.Join(v.UsedBy, ", "), v.Home, v.Ref)
 		}
 	}
 }
 
-// addDrainWarning makes a drain call warnOfAnchors.
+// addDrainWarning makes a drain call warnOfStayingData.
 func addDrainWarning(root *cobra.Command, cli command.Cli) {
 	if update, rest, err := root.Find([]string{"node", "update"}); err == nil && len(rest) == 0 {
 		update.PostRun = func(cmd *cobra.Command, args []string) {
 			if availability, _ := cmd.Flags().GetString("availability"); availability == "drain" {
-				warnOfAnchors(cmd.Context(), cli, args[0])
+				warnOfStayingData(cmd.Context(), cli, args[0])
 			}
 		}
 	}

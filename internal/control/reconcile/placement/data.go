@@ -212,6 +212,32 @@ func NodesFor(snap *store.Snapshot, tasks []*cluster.Task, now time.Time) []*clu
 	return nodes
 }
 
+// TryPlacing finds a node for each task in turn, wherever its data is now. It returns, for each, why none is left, or
+// "" if it has found one.
+func TryPlacing(snap *store.Snapshot, tasks []*cluster.Task, now time.Time) (refusals []string) {
+	set := newNodeSet(snap)
+	for _, t := range tasks {
+		pl := set.newPlacer(t, now)
+		failed := pl.excluded
+		var best *candidate
+		for _, cand := range pl.candidates {
+			if f := pl.failingFilter(cand); f != noFilter {
+				failed[f]++
+			} else if best == nil || slices.Compare(pl.sortKey(cand), pl.sortKey(best)) < 0 {
+				best = cand
+			}
+		}
+
+		if best == nil {
+			refusals = append(refusals, noSuitableNodeMessage(failed))
+			continue
+		}
+		pl.reserveOn(best, t)
+		refusals = append(refusals, "")
+	}
+	return refusals
+}
+
 // explainedSlot returns the slot that an explanation is about: the first whose task waits, or else the first.
 func explainedSlot(snap *store.Snapshot, svc *cluster.Service) int {
 	first := -1
