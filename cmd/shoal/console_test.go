@@ -188,3 +188,38 @@ func TestConsoleAsksAnAdminAboutAnOperatorsInputs(t *testing.T) {
 	edit.Allow = []string{plan.Losses[0].Kind}
 	admin.expect("actions/deploy", edit, `{"Message":`)
 }
+
+// newDatabaseStack returns the input of New stack, for a database whose password is a variable.
+func newDatabaseStack(variables string) *wire.Input {
+	const text = `volumes: {data: }
+secrets: {key: {environment: KEY}}
+services:
+  db:
+    image: db:1
+    volumes: ['data:/data']
+    secrets: [key]
+    environment: ['DB_PASSWORD=${DB_PASSWORD:?}']
+`
+	in := &wire.Input{Target: "shop", IsNew: true, Files: []wire.File{{Name: "compose.yaml", Text: text}}}
+	if variables != "" {
+		in.Attachments = []wire.File{{Name: ".env", Text: variables}}
+	}
+	return in
+}
+
+func TestConsoleStoresTheValuesOfANewStack(t *testing.T) {
+	c := newOperatorConsole(t)
+	first := newDatabaseStack("DB_PASSWORD=hunter2\nKEY=one")
+	c.expect("actions/deploy/preview", first, `"Kind":"variable","Action":"create","Name":"DB_PASSWORD"`)
+	if snap, _ := c.ctl.Snapshot(t.Context()); snap.Count(cluster.KindVariables) > 0 {
+		t.Error("the preview has stored the variables")
+	}
+
+	c.apply("deploy", first)
+	c.expect("views/values/shop", nil, `"Value":"hunter2"`)
+	c.expect("actions/deploy/preview", first, `"Status":409`, "stack shop already exists")
+
+	edit := newDatabaseStack("")
+	edit.IsNew, edit.Revision = false, 1
+	c.expect("actions/deploy/preview", edit, `"Changes":[]`)
+}

@@ -51,6 +51,7 @@ func (n *localNode) observeSwarm() (*view.Swarm, error) {
 			Reports: m.UsageReports(),
 
 			Requests: m.RecentRequests(),
+			Balancer: n.cloud.BalancerHost(),
 		}
 		if s.Leader == "" {
 			s.NoLeaderSince = s.Now.Add(-m.LeaderlessFor()).Truncate(time.Second)

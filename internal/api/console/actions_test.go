@@ -41,7 +41,7 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 		{"restart", wire.Input{Target: "bank_api"},
 			"service update bank_api [{force_update 0 1}] 2 tasks replaced, 1 at a time"},
 		{"run", wire.Input{Target: "shop_job"}, "service update shop_job [] the job runs"},
-		{"drain", wire.Input{Target: "node1"},
+		{"drain", wire.Input{Target: "node1"}, // TestDrainPreviewNamesWhatGoesDown has its warnings
 			"node update node1 [{Availability active drain}] 4 tasks stopped, and no other node is active"},
 		{"activate", wire.Input{Target: "node1id"}, "node update node1 [{Availability drain active}] "},
 		{"label", wire.Input{Target: "node1", Labels: map[string]string{"zone": "a"}},

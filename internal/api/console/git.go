@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/api/console/view"
@@ -22,9 +21,8 @@ import (
 // createFromGit stores the variables of a new stack, and then starts its Git deployment.
 func createFromGit(ctx context.Context, c *call) (string, error) {
 	stack := c.target.name
-	existing, err := c.server.newReader(ctx, c.base).Stack(stack)
-	if err == nil && (len(existing.Services) > 0 || existing.Follow != nil) {
-		return "", errdefs.ErrConflict.WithMessage("stack " + stack + " already exists: choose another name")
+	if err := c.checkNameIsFree(); err != nil {
+		return "", err
 	}
 
 	// A person is watching, so the swarm can ask instead of trusting the first host key or using empty values.
@@ -35,11 +33,8 @@ func createFromGit(ctx context.Context, c *call) (string, error) {
 		return "", err
 	}
 
-	if strings.TrimSpace(c.input.Data) != "" {
-		edit := shoalapi.VariableEdit{Import: []byte(c.input.Data), OnlyStores: true}
-		if err := c.editStack(ctx, shoalapi.StackEdit{Variables: &edit}); err != nil {
-			return "", err
-		}
+	if err := c.storeEnvFile(ctx, c.input.Data); err != nil {
+		return "", err
 	}
 	return "Created " + stack, c.applyGit(ctx, setup)
 }

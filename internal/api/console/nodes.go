@@ -9,6 +9,8 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 )
 
 func findNode(r view.Reader, in *wire.Input) (target, error) {
@@ -37,7 +39,22 @@ func drainNode(ctx context.Context, c *call) (string, error) {
 
 func activateNode(ctx context.Context, c *call) (string, error) {
 	err := c.updateNode(ctx, func(spec *swarm.NodeSpec) { spec.Availability = swarm.NodeAvailabilityActive })
-	return c.target.name + " accepts tasks again", err
+
+	n, _ := store.Get[*cluster.Node](c.base.Records, c.target.id)
+	message := c.target.name + " accepts tasks again"
+	switch {
+	case n == nil:
+		return message, err
+	case n.Status.State != swarm.NodeStateReady || n.IsStopped():
+		message = c.target.name + " is not reachable, and accepts tasks only once it is back"
+	case n.DiskFull > 0:
+		message = c.target.name + " has a full disk, and accepts tasks only once it has room"
+	default:
+		return message, err
+	}
+
+	c.warnings = append(c.warnings, message)
+	return message, err
 }
 
 func labelNode(ctx context.Context, c *call) (string, error) {

@@ -68,6 +68,11 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 
 		OpenDatabases: c.openDatabases,
 	}
+	for i, change := range p.Changes {
+		if change.Kind == "node" { // an outage must not look like routine
+			p.Warnings, p.Changes[i].Notes = append(p.Warnings, change.Notes...), nil
+		}
+	}
 	for _, open := range c.openDatabases { // the page asks about it instead
 		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return strings.Contains(w, open.Warning()) })
 	}

@@ -104,3 +104,23 @@ func TestVolumeBackups(t *testing.T) {
 	wantText(t, []any{len(got), got[0].ID}, "[2 new]")
 	decode[wire.Error](t, f.get("operator", "backups/v"), http.StatusForbidden)
 }
+
+func TestPublishedPortsHaveAddresses(t *testing.T) {
+	f := newFixture(t)
+	edit(f, f.service("shop_api").ID, func(s *cluster.Service) {
+		s.Endpoint.Ports = []swarm.PortConfig{
+			{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080},
+			{Protocol: "tcp", TargetPort: 5432, PublishedPort: 5432},
+		}
+	})
+	want := func(grants, addresses string) {
+		t.Helper()
+		wantText(t, decode[wire.Stack](t, f.get(grants, "views/stack/shop"), http.StatusOK).Addresses["shop_api"], addresses)
+	}
+
+	want("viewer", "[192.0.2.1:5432 http://192.0.2.1:8080]")
+	want("viewer:shop", "[5432:5432/tcp 8080:80/tcp]") // who sees no node gets no node's address
+
+	f.write(store.Create(&cluster.Console{Enabled: true, Spec: cluster.ConsoleSpec{Host: "ops.example.org"}}))
+	want("viewer:shop", "[http://ops.example.org:8080 ops.example.org:5432]")
+}

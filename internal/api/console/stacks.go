@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"path"
 
 	"github.com/containerd/errdefs"
 
@@ -11,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -27,10 +29,23 @@ func deployStack(ctx context.Context, c *call) (string, error) {
 		return "", invalidArgument("give a Compose file for stack %s", c.target.name)
 	}
 
-	if latest := c.base.LatestRevision(c.target.name); latest > in.Revision {
+	if in.IsNew {
+		if err := c.checkNameIsFree(); err != nil {
+			return "", err
+		}
+	} else if latest := c.base.LatestRevision(c.target.name); latest > in.Revision {
 		c.warnings = append(c.warnings, fmt.Sprintf(
 			"stack %s is at revision %d, which is newer than your file: check that you do not undo its changes",
 			c.target.name, latest))
+	}
+
+	// The variables are not part of the revision, whose failure must not take the password of a new database along.
+	for _, file := range in.Attachments {
+		if path.Clean(file.Name) == cluster.DotEnv {
+			if err := c.storeEnvFile(ctx, file.Text); err != nil {
+				return "", err
+			}
+		}
 	}
 
 	err := c.editStack(ctx, shoalapi.StackEdit{
@@ -40,6 +55,15 @@ func deployStack(ctx context.Context, c *call) (string, error) {
 		AcceptCorrections: in.AcceptCorrections,
 	})
 	return "Deploying " + c.target.name, err
+}
+
+// checkNameIsFree returns an error if the target is a stack with services or a Git deployment.
+func (c *call) checkNameIsFree() error {
+	_, followsGit := store.Get[*cluster.Follow](c.base.Records, c.target.name)
+	if followsGit || len(c.base.Records.StackServices(c.target.name)) > 0 {
+		return errdefs.ErrConflict.WithMessage("stack " + c.target.name + " already exists: choose another name")
+	}
+	return nil
 }
 
 func rollBackStack(ctx context.Context, c *call) (string, error) {

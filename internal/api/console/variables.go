@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -25,6 +26,16 @@ func changeVariables(ctx context.Context, c *call) (string, error) {
 		return "", invalidArgument("give a value for variable %s", edit.Generate[0])
 	}
 	return "Saved the variables of " + c.target.name, c.editStack(ctx, shoalapi.StackEdit{Variables: &edit})
+}
+
+// storeEnvFile stores the variables of an env file for the target, without deploying them.
+func (c *call) storeEnvFile(ctx context.Context, content string) error {
+	if strings.TrimSpace(content) == "" {
+		return nil
+	}
+
+	edit := shoalapi.VariableEdit{Import: []byte(content), OnlyStores: true}
+	return c.editStack(ctx, shoalapi.StackEdit{Variables: &edit})
 }
 
 // fetchValues returns the view "values/STACK". The stack's own view has only the names of its variables.

@@ -27,7 +27,7 @@ type census struct {
 	nodes    map[string]*wire.NodeRow
 	usage    map[string]usage.Row
 
-	volumeProblems []cluster.AlertInfo
+	volumeProblems, drainProblems []cluster.AlertInfo
 	// concerns holds, by a service's name, the IDs of the records whose problems are its own too.
 	concerns map[string][]string
 }
@@ -78,6 +78,8 @@ func (s *Swarm) newNodeRow(n *cluster.Node) *wire.NodeRow {
 	if share := s.nodeLimits(n.ID).Disk; share > 0 && row.Disk != nil {
 		row.DiskSize = int64(*row.Disk / share)
 	}
+
+	s.addDrainState(n, row)
 	return row
 }
 
@@ -139,10 +141,14 @@ func imageOf(spec *swarm.TaskSpec) string {
 func publishedPorts(svc *cluster.Service) (ports []string) {
 	for _, p := range svc.Endpoint.Ports {
 		if p.PublishedPort != 0 {
-			ports = append(ports, fmt.Sprintf("%d:%d/%s", p.PublishedPort, p.TargetPort, cmp.Or(p.Protocol, "tcp")))
+			ports = append(ports, formatPort(p))
 		}
 	}
 	return ports
+}
+
+func formatPort(p swarm.PortConfig) string {
+	return fmt.Sprintf("%d:%d/%s", p.PublishedPort, p.TargetPort, cmp.Or(p.Protocol, "tcp"))
 }
 
 func siteURLs(svc *cluster.Service) (urls []string) {

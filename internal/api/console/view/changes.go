@@ -2,7 +2,6 @@ package view
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -11,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/drain"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -66,7 +66,7 @@ func versionOf(snap *store.Snapshot, id string) cluster.Versioned {
 
 func describeEffect(c shoalapi.DryRunChange, before, after *store.Snapshot) string {
 	if n, ok := store.Get[*cluster.Node](after, c.ID); ok && n.Spec.Availability == swarm.NodeAvailabilityDrain {
-		return describeDrain(n, after)
+		return describeDrain(n, after, len(c.Notes) > 0)
 	}
 	if c.Tasks == nil {
 		return ""
@@ -129,7 +129,7 @@ func describePace(svc *cluster.Service, replaced int) string {
 	return fmt.Sprintf(", %d at a time", config.Parallelism)
 }
 
-func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
+func describeDrain(drained *cluster.Node, after *store.Snapshot, hasWarnings bool) string {
 	stopped := 0
 	for t := range after.TasksByNode(drained.ID) {
 		if isCurrent(t) && !t.IsAttachment() {
@@ -141,14 +141,18 @@ func describeDrain(drained *cluster.Node, after *store.Snapshot) string {
 	}
 
 	effect := text.Count(stopped, "task") + " stopped"
-	if volumes := len(slices.Collect(after.VolumesByHome(drained.ID))); volumes > 0 {
+	if volumes := len(drain.FindRemains(after, drained.ID).Leaving); volumes > 0 {
 		effect += ", with the data of " + text.Count(volumes, "volume") + " on this node"
 	}
 
 	for n := range store.List[*cluster.Node](after) {
-		if n.Spec.Availability == swarm.NodeAvailabilityActive && n.Status.State == swarm.NodeStateReady {
-			return effect + "; replicas start on other nodes that fit them"
+		if n.Spec.Availability != swarm.NodeAvailabilityActive || n.Status.State != swarm.NodeStateReady {
+			continue
 		}
+		if hasWarnings { // they name the exceptions
+			return effect
+		}
+		return effect + "; replicas start on other nodes"
 	}
 	return effect + ", and no other node is active"
 }

@@ -42,7 +42,7 @@ func (r Reader) Volumes() *wire.Volumes {
 	for _, status := range view.Volumes(r.Records, homes.List(r.Records, r.Now)) {
 		v, _ := store.Get[*cluster.Volume](r.Records, status.ID)
 		_, stack := v.Subject()
-		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack}
+		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack, Services: r.listServicesOf(v)}
 	}
 
 	out.Can = r.Allowed("", "back-up-volume", "restore-volume")
@@ -52,6 +52,28 @@ func (r Reader) Volumes() *wire.Volumes {
 		}
 	}
 	return out
+}
+
+// listServicesOf returns the names of the services that mount a volume, whether or not they run.
+func (r Reader) listServicesOf(v *cluster.Volume) (names []string) {
+	for _, t := range homes.Uses(r.Records, v) {
+		if r.sees(t.Labels[cluster.LabelStack]) {
+			names = append(names, t.ServiceName)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// ListKeptVolumes returns the names of the volumes in which a stack has data, also after its removal.
+func (r Reader) ListKeptVolumes(stack string) (names []string) {
+	for v := range visible.List[*cluster.Volume](visible.For(r.Person), r.Records) {
+		if slices.Contains(v.Owners, cluster.StackOwner(stack)) && homes.HoldsData(v) && !cluster.IsAnchor(v.Name) {
+			names = append(names, v.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // FindVolume returns the volume with this ID. A volume that the person may not see is not found.

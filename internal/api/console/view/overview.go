@@ -161,7 +161,8 @@ func (r Reader) listProblems(includes func(cluster.AlertSubject) bool) (problems
 	}
 
 	listed := map[problemKey]bool{}
-	for _, a := range slices.Concat(alerts, r.brokenNodes(), r.brokenServices(), r.counted().volumeProblems, restarts) {
+	broken := slices.Concat(r.brokenNodes(), r.brokenServices(), r.counted().volumeProblems, r.counted().drainProblems)
+	for _, a := range slices.Concat(alerts, broken, restarts) {
 		if key := keyOf(&a); !listed[key] && includes(a.Subject) {
 			listed[key] = true
 			a.Since = order.Earliest(a.Since, began[key])

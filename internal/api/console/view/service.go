@@ -36,6 +36,7 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 		Can:        r.Allowed(stackOf(svc), serviceActions(svc)...),
 		Routed:     r.Records.Edge() != nil && svc.WantsEdge(),
 		Trial:      describeTrial(svc),
+		Addresses:  r.listPortAddresses(svc),
 	}
 	out.CPULimit, out.MemoryLimit = limitsOf(&svc.Spec.TaskTemplate)
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool {

@@ -37,12 +37,20 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 		out.Verdict = &verdict
 	}
 
+	out.Addresses = map[string][]string{}
+	for _, svc := range r.Records.StackServices(name) {
+		if addresses := r.listPortAddresses(svc); len(addresses) > 0 {
+			out.Addresses[svc.Spec.Name] = addresses
+		}
+	}
+
 	out.Problems, _ = r.listProblems(func(s cluster.AlertSubject) bool { return s.Stack == name })
 	r.addStackObjects(out)
 	out.Revisions = r.describeRevisions(name)
 	out.Variables = r.listVariables(name)
 	r.addAuthors(out)
 	r.addRollout(out)
+	r.addUnstoredVariables(out)
 	r.addPreviews(out)
 
 	objects := len(out.Services) + len(out.Networks) + len(out.Secrets) + len(out.Configs) + len(out.Revisions)
@@ -93,6 +101,26 @@ func (s *Swarm) listVariables(stack string) (rows []wire.VariableRow) {
 		})
 	}
 	return rows
+}
+
+// addUnstoredVariables adds the variables without which the files of the last live revision cannot be read again.
+func (r Reader) addUnstoredVariables(out *wire.Stack) {
+	i := slices.IndexFunc(out.Revisions, func(revision wire.Revision) bool { return revision.WasLive })
+	if i < 0 || !r.Person.May(roles.SeeValues, out.Name) {
+		return
+	}
+
+	revision, err := cluster.ParseRevision(&r.listRevisions(out.Name)[i].Spec)
+	if err != nil || revision.Variables == nil {
+		return
+	}
+
+	stored := r.Records.VariablesForDeploy(out.Name)
+	for _, id := range revision.Variables.Local {
+		if _, isStored := stored.Find(id); !isStored {
+			out.Unstored = append(out.Unstored, id)
+		}
+	}
 }
 
 func (s *Swarm) addStackObjects(stack *wire.Stack) {

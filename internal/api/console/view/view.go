@@ -28,6 +28,8 @@ type Swarm struct {
 	Reports map[string]*usage.Report // the latest, by node ID
 	// Requests is what the edges have counted in the [usage.RecentWindow].
 	Requests usage.RequestSums
+	// Balancer is the host name of the load balancer that the cloud has told this manager, if any.
+	Balancer string
 	// NoLeaderSince is zero while there is a leader.
 	NoLeaderSince time.Time
 

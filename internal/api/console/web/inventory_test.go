@@ -286,6 +286,9 @@ func (v inventory) stack() wire.Stack {
 		}},
 	}
 	stack.Timeline = listTimeline(stack.Revisions)
+	if v.services > 0 {
+		stack.Addresses = map[string][]string{v.service(2).Name: {"192.0.2.11:5432", "http://192.0.2.11:8080"}}
+	}
 	if len(stack.Revisions) == 0 {
 		return stack
 	}

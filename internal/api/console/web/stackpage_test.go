@@ -205,3 +205,53 @@ func testMaintenance(t *testing.T, s *fakeServer, p *browser.Page) {
 	wantApplied(t, s, wire.Input{Target: "shop", Page: new("Back soon")}, wire.Input{Target: "shop"},
 		wire.Input{Target: "shop", Addresses: "192.0.2.7"})
 }
+
+func testEditorCaveats(_ *testing.T, _ *fakeServer, p *browser.Page) {
+	p.Visit("#/edit/shop")
+	p.See("The next push undoes your edit", "These are the files of revision 12, which failed: service shop_api")
+	p.Press("Edit revision 11, the last that was live")
+	p.Until(`location.hash === "#/edit/shop?revision=11"`)
+}
+
+func testMissingValues(t *testing.T, s *fakeServer, p *browser.Page) {
+	s.update(func(st *state) {
+		stack := typical.stack()
+		stack.Unstored = []cluster.VariableID{{File: "api.env", Name: "KEY"}}
+		st.views["stack"] = stack
+	})
+
+	p.Visit("#/stack/shop")
+	p.Until(`document.querySelector("a[href='http://192.0.2.11:8080']") !== null`)
+	p.Press("Change SITE")
+	p.SeeIn("dialog", "took KEY (api.env) from the computer that ran it")
+	p.Audit()
+	p.Press("Import the missing variables")
+	p.Fill("Content", "KEY=1")
+	p.Press("Import")
+	p.Until(noDialog)
+	wantApplied(t, s, wire.Input{
+		Target:    "shop",
+		Basis:     "first",
+		Data:      "KEY=1",
+		Variables: cluster.VariableChange{File: "api.env"},
+	})
+}
+
+func testDrainingNode(_ *testing.T, s *fakeServer, p *browser.Page) {
+	node := typical.node(0)
+	node.Availability, node.Drain = "drain", "draining"
+	volume := wire.VolumeRow{Services: []string{"shop_db"}}
+	volume.ID, volume.Name, volume.HomeID = "data", "shop_data", node.ID
+	s.update(func(st *state) {
+		*st = empty.state()
+		st.views["overview"] = wire.Overview{Nodes: map[string]wire.NodeRow{node.ID: node}}
+		st.views["node"] = wire.Node{NodeRow: node}
+		st.views["volumes"] = wire.Volumes{Volumes: map[string]wire.VolumeRow{volume.ID: volume}}
+	})
+
+	p.Load(s.url)
+	p.See("A node is draining")
+	p.Press("node1")
+	p.See("Do not switch it off yet", "shop_data", "shop_db")
+	p.Audit()
+}

@@ -79,12 +79,15 @@ type NodeRow struct {
 	Leader       bool   `json:",omitempty"`
 	State        string // ready, down, unknown or disconnected
 	Availability string // active, pause or drain
-	Address      string
-	Version      string
-	Cores        float64
-	MemorySize   int64
-	DiskSize     int64 `json:",omitempty"` // without the space reserved for root
-	DiskFull     bool  `json:",omitempty"`
+	// Drain is set for a drained node that is not down: "draining" while tasks or volumes leave it, "holds data" if
+	// volumes stay, and "drained" once it can be switched off.
+	Drain      string `json:",omitempty"`
+	Address    string
+	Version    string
+	Cores      float64
+	MemorySize int64
+	DiskSize   int64 `json:",omitempty"` // without the space reserved for root
+	DiskFull   bool  `json:",omitempty"`
 	// These count tasks. Failed counts the slots whose last task failed here, until its successor runs.
 	Running, Starting, Failed int
 	Load
@@ -152,6 +155,8 @@ type Service struct {
 	Can         []string
 	Routed      bool   `json:",omitempty"` // the edge counts its requests
 	Trial       *Trial `json:",omitempty"`
+	// Addresses lists where its published ports answer. Those that are usual for HTTP are URLs.
+	Addresses []string `json:",omitempty"`
 }
 
 // Trial describes canaries that await their promotion. Their counts are in the view "canary/SERVICE".
@@ -212,6 +217,10 @@ type Stack struct {
 	// IsProtected is set by `shoal stack protect`.
 	IsProtected bool          `json:",omitempty"`
 	Variables   []VariableRow `json:",omitempty"`
+	// Unstored lists the variables whose values only the client of the last live revision had.
+	Unstored []cluster.VariableID `json:",omitempty"`
+	// Addresses holds [Service.Addresses] by the service's name.
+	Addresses map[string][]string `json:",omitempty"`
 	// Maintenance is also set while it is off, if the stack has had one.
 	Maintenance *shoalapi.StackMaintenance `json:",omitempty"`
 	// Parent is set if the stack is a preview. Previews then has only itself.

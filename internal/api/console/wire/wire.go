@@ -68,10 +68,11 @@ type Input struct {
 	// Revision is the one to return to (rollback-stack), or Source.Latest when the editor opened (deploy).
 	Revision int    `json:",omitempty"`
 	Files    []File `json:",omitempty"` // deploy: the Compose files, in merge order
-	// Attachments are the files that Files refer to, such as ".env" for variables. Of them, only Compose files are
-	// stored (deploy).
+	// Attachments are the files that Files refer to. Of them, only Compose files are stored, and the variables of
+	// ".env" (deploy).
 	Attachments []File `json:",omitempty"`
 	Prune       bool   `json:",omitempty"` // deploy: remove the services that Files lack
+	IsNew       bool   `json:",omitempty"` // deploy: refuse the name of a stack that exists
 	// AcceptCorrections is --accept-corrections (deploy).
 	AcceptCorrections bool `json:",omitempty"`
 	// Allow names the kinds of loss that the user has accepted (deploy, rollback-stack, change-variables, sync-stack).

@@ -65,7 +65,13 @@ func TestSizeBudgets(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	budgets := map[string]int{"first screen": 30_000, "deferred": 40_000, "terminal": 95_000, "licenses.txt": 2000}
+	budgets := map[string]int{
+		"first screen": 30_000,
+		"deferred":     40_000,
+		"alerts":       5000,
+		"terminal":     95_000,
+		"licenses.txt": 2000,
+	}
 	sizes := map[string]int{"first screen": len(readFile(t, "index.html"))}
 	for name, data := range files {
 		part, _, _ := strings.Cut(name, "-")

@@ -1,8 +1,9 @@
 // Everything that the first screen does not need.
 
 import type { ComponentType } from "preact";
+import { useLoaded } from "./api";
+import { explainLoadError } from "./loader";
 import { ActivityPage } from "./pages/activity";
-import { AlertsPage } from "./pages/alerts";
 import { ConnectPage } from "./pages/connect";
 import { DiskPage } from "./pages/disk";
 import { EditPage } from "./pages/edit";
@@ -16,11 +17,17 @@ import { StackPage, StacksPage } from "./pages/stacks";
 import { SwarmsPage } from "./pages/swarms";
 import { TaskPage } from "./pages/task";
 import { VolumesPage } from "./pages/volumes";
-import { Empty, Page } from "./parts/basics";
+import { Empty, Loaded, Page } from "./parts/basics";
 
 export { SignInPage } from "./pages/signin";
 export { ExplainDialog } from "./parts/explain";
 export { KeyHelp, Palette } from "./parts/palette";
+
+/** Loads the page with the forms for rules and receivers only when it is opened, since few visits need it. */
+function AlertsPage() {
+  const module = useLoaded(() => import("./pages/alerts").catch(() => Promise.reject(explainLoadError())));
+  return <Loaded from={module}>{({ AlertsPage }) => <AlertsPage />}</Loaded>;
+}
 
 const pages: Record<string, ComponentType<{ name: string }>> = {
   activity: ActivityPage,

@@ -9,11 +9,14 @@ type Modules = typeof import("./deferred");
 
 export const deferred = new Cell<Loadable<Modules>>({});
 
+export const explainLoadError = () =>
+  new Failure("This could not be loaded, perhaps because of an upgrade. Reload the page.");
+
 export async function loadDeferred() {
   try {
     deferred.set({ data: await import("./deferred") });
   } catch {
-    deferred.set({ error: new Failure("This could not be loaded, perhaps because of an upgrade. Reload the page.") });
+    deferred.set({ error: explainLoadError() });
   }
 }
 

@@ -452,6 +452,7 @@ export interface Input {
   Files?: File[];
   Attachments?: File[];
   Prune?: boolean;
+  IsNew?: boolean;
   AcceptCorrections?: boolean;
   Allow?: string[];
   Commit?: string;
@@ -540,6 +541,7 @@ export interface Node {
   Leader?: boolean;
   State: string;
   Availability: string;
+  Drain?: string;
   Address: string;
   Version: string;
   Cores: number;
@@ -568,6 +570,7 @@ export interface NodeRow {
   Leader?: boolean;
   State: string;
   Availability: string;
+  Drain?: string;
   Address: string;
   Version: string;
   Cores: number;
@@ -814,6 +817,7 @@ export interface Service {
   Can?: string[] | null;
   Routed?: boolean;
   Trial?: Trial;
+  Addresses?: string[];
 }
 
 export interface ServicePort {
@@ -952,6 +956,8 @@ export interface Stack {
   Policy?: Policy;
   IsProtected?: boolean;
   Variables?: VariableRow[];
+  Unstored?: VariableID[];
+  Addresses?: Record<string, string[]>;
   Maintenance?: StackMaintenance;
   Parent?: string;
   Previews?: StackPreview[];
@@ -1273,6 +1279,7 @@ export interface VolumeRow {
   BackupNote?: string;
   EarlierPasswords?: EarlierPassword[];
   Stack: string;
+  Services?: string[];
 }
 
 export interface VolumeSettings {

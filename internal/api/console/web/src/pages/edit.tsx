@@ -4,12 +4,13 @@ import { useState } from "preact/hooks";
 import { Failure } from "../api";
 import { useView } from "../live";
 import { PlanView, usePlan } from "../parts/action";
-import { ErrorNotice, Loaded, Notice, Page, Section } from "../parts/basics";
+import { ErrorNotice, Loaded, Notice, Page, Prose, Section } from "../parts/basics";
 import { Diff } from "../parts/diff";
 import { Editor } from "../parts/editor";
 import { Field, TextField } from "../parts/form";
+import { displayName } from "../parts/variables";
 import { link, navigate, useParams } from "../router";
-import type { File as TextFile, Input, Source } from "../wire";
+import type { File as TextFile, Input, Source, Stack } from "../wire";
 import { SourcePicker } from "./connect";
 import { stackCrumbs } from "./service";
 
@@ -34,7 +35,8 @@ interface DraftProps {
 
 // Drafts outlast a visit to another page. They may hold secrets, so they are not stored.
 const drafts = new Map<string, Draft>();
-addEventListener("beforeunload", (event) => drafts.size > 0 && event.preventDefault());
+export const hasDrafts = () => drafts.size > 0;
+addEventListener("beforeunload", (event) => hasDrafts() && event.preventDefault());
 
 /** Returns a source's files with the line endings that a text area has. */
 function filesOf(source: Source): TextFile[] {
@@ -49,7 +51,10 @@ function newDraft(name: string, base: Source): Draft {
   return { base, name, files, variables: "", attachments, prune: false, acceptCorrections: false };
 }
 
-function toInput({ base, name, files, variables, attachments, prune, acceptCorrections }: Draft): Input {
+function toInput(
+  { base, name, files, variables, attachments, prune, acceptCorrections }: Draft,
+  isNew: boolean,
+): Input {
   if (!name.trim()) throw new Failure("Enter a name for the stack.");
 
   const env = variables ? [{ Name: ".env", Text: variables }] : [];
@@ -59,6 +64,7 @@ function toInput({ base, name, files, variables, attachments, prune, acceptCorre
     Files: files,
     Attachments: [...attachments, ...env],
     Prune: prune,
+    IsNew: isNew,
 
     AcceptCorrections: acceptCorrections,
   };
@@ -105,7 +111,7 @@ function Attachments({ draft: { variables, attachments }, update }: DraftProps) 
       <div class="column">
         <TextField
           label="Variables"
-          hint="One NAME=value per line, as in a .env file. These values apply to this deploy only, and the stack's stored variables override them."
+          hint="One NAME=value per line, as in a .env file. Shoal stores them as the stack's variables, for this and later deploys."
           value={variables}
           onInput={(event) => update({ variables: event.currentTarget.value })}
         />
@@ -172,6 +178,43 @@ function Overtaken({ draft, update, source }: DraftProps & { source: Source }) {
   );
 }
 
+/** Says what the user should know before editing a stack's files. */
+function Caveats({ name, revision }: { name: string; revision: number }) {
+  const stack = useView<Stack>("stack/" + name).data;
+  const failed = stack?.Revisions?.find((r) => r.Number === revision && r.State === "failed");
+  const live = stack?.Revisions?.find((r) => r.WasLive && r.Number !== revision);
+
+  return (
+    <>
+      {stack?.Follow && (
+        <Notice tone="warning">
+          This stack is deployed from <code>{stack.Follow.Source}</code>. The next push undoes your edit, unless you
+          also commit it there.
+        </Notice>
+      )}
+      {failed && (
+        <Notice tone="warning">
+          <p>
+            These are the files of revision {revision}, which failed{failed.Reason ? ": " : "."}
+            <Prose text={failed.Reason ?? ""} />
+          </p>
+          {live && (
+            <a href={link("edit", name, { revision: String(live.Number) })}>
+              Edit revision {live.Number}, the last that was live
+            </a>
+          )}
+        </Notice>
+      )}
+      {stack?.Unstored && (
+        <Notice tone="warning">
+          Shoal does not have the values of {stack.Unstored.map(displayName).join(", ")}. Enter or attach them under
+          "Variables and other files".
+        </Notice>
+      )}
+    </>
+  );
+}
+
 function Workbench({ name, view, source }: { name: string; view: string; source: Source }) {
   const plan = usePlan("deploy");
   const draft = drafts.get(view) ?? newDraft(name, source);
@@ -216,6 +259,7 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
           Shoal has no stored Compose file for this stack. Paste the file below, and Shoal stores it when you deploy.
         </Notice>
       )}
+      {name && <Caveats name={name} revision={draft.base.Revision} />}
       {overtaken && <Overtaken draft={draft} update={update} source={source} />}
       <div class="halves">
         <div class="column">
@@ -232,7 +276,10 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
           <Section
             title="Changes"
             actions={
-              <button class={button ? "" : "primary"} onClick={() => plan.busy || plan.request(() => toInput(draft))}>
+              <button
+                class={button ? "" : "primary"}
+                onClick={() => plan.busy || plan.request(() => toInput(draft, !name))}
+              >
                 Show changes
               </button>
             }

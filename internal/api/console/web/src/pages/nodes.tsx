@@ -2,7 +2,7 @@ import { Failure } from "../api";
 import { bytes, count, dateTime, integer, matches, sortedByName } from "../format";
 import { useStatus, useView } from "../live";
 import { type Action, ActionButtons } from "../parts/action";
-import { Badge, Command, Empty, Facts, Filter, Loaded, Meter, Page } from "../parts/basics";
+import { Badge, Command, Empty, Facts, Filter, Loaded, Meter, Notice, Page } from "../parts/basics";
 import { Dialog, openDialog } from "../parts/dialog";
 import { TextField } from "../parts/form";
 import { Usage } from "../parts/graph";
@@ -12,6 +12,7 @@ import { Tasks } from "../parts/tasks";
 import { link, useParams } from "../router";
 import type { Join, Node, NodeRow, Overview } from "../wire";
 import { nodeRole, nodeState } from "./overview";
+import { VolumesSection } from "./volumes";
 
 function meterColumn(used: "CPU" | "Memory" | "Disk", size: "Cores" | "MemorySize" | "DiskSize"): Column<NodeRow> {
   return {
@@ -167,6 +168,9 @@ function NodeDetails({ node: n }: { node: Node }) {
       }
     >
       <Problems list={n.Problems} />
+      {n.Drain === "draining" && (
+        <Notice tone="warning">Tasks or volumes are still leaving this node. Do not switch it off yet.</Notice>
+      )}
       <Facts
         of={[
           ["Machine", `${count(n.Cores, "core")}, ${bytes(n.MemorySize)} of memory, ${n.Platform}`],
@@ -179,6 +183,7 @@ function NodeDetails({ node: n }: { node: Node }) {
       />
       <Usage of="nodes" id={n.ID} limits={{ Cores: n.Cores, Memory: n.MemorySize }} />
       <Tasks of={n} onOneNode />
+      <VolumesSection includes={(v) => v.HomeID === n.ID} />
     </Page>
   );
 }

@@ -11,8 +11,9 @@ const maxSquares = 36;
 
 export function nodeState(node: NodeRow): string {
   if (node.State !== "ready") return node.State;
+  if (node.Drain) return node.Drain;
   if (node.DiskFull) return "disk full";
-  return { drain: "drained", pause: "paused" }[node.Availability] ?? "ready";
+  return node.Availability === "pause" ? "paused" : "ready";
 }
 
 export const nodeRole = (node: NodeRow) => (node.Leader ? "leader" : node.Role);
@@ -130,6 +131,7 @@ export function NewStackButton({ overview }: { overview: Overview }) {
 function headline(problems: number, outdated: boolean, states: string[]): string {
   if (problems > 0) return `${count(problems, "problem")} ${problems === 1 ? "needs" : "need"} attention`;
   if (outdated) return "Last known state";
+  if (states.includes("draining")) return "A node is draining";
   return states.some((state) => ["warning", "critical"].includes(toneOf(state)))
     ? "Nothing needs attention"
     : "All is well";

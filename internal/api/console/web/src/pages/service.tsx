@@ -9,7 +9,7 @@ import { LatestLogs } from "../parts/loglines";
 import { Findings, Problems } from "../parts/problems";
 import { useMetrics } from "../parts/range";
 import { RequestsSection } from "../parts/requests";
-import { countRestarts, SiteLink } from "../parts/services";
+import { countRestarts, PortAddress, SiteLink } from "../parts/services";
 import { Tasks } from "../parts/tasks";
 import { link } from "../router";
 import type { Service, ServiceRow } from "../wire";
@@ -57,6 +57,9 @@ function Content({ service: s }: { service: Service }) {
       </span>
       {s.URLs?.map((url) => (
         <SiteLink url={url} />
+      ))}
+      {s.Addresses?.slice(0, 3).map((address) => (
+        <PortAddress address={address} />
       ))}
       {s.Update && <span>{s.Update}</span>}
     </>

@@ -10,6 +10,7 @@ import { PasswordForm, RecoveryCodesPage } from "../parts/secondfactor";
 import { route } from "../router";
 import type { SignInForm, SignInOptions } from "../wire";
 import { ConfirmLogin } from "./confirm";
+import { hasDrafts } from "./edit";
 import { enterSite, SiteHint, SiteRefusal, VisitorPage } from "./visit";
 
 function NewPasswordFields({ label }: { label: string }) {
@@ -76,6 +77,15 @@ function Ways({ Password, Provider, Refusal }: SignInOptions) {
   return (
     <Page title="Sign in">
       <SiteHint />
+      {hasDrafts() && (
+        <Notice tone="warning">
+          This tab has a Compose file that you have not deployed, and signing in here discards it. To keep it,{" "}
+          <a href={location.pathname} target="_blank">
+            sign in in a new tab
+          </a>{" "}
+          and then return.
+        </Notice>
+      )}
       {Refusal && <Notice tone="critical">{Refusal}</Notice>}
       {Provider && (
         <a class="button" href={"auth/oidc?page=" + encodeURIComponent(location.hash.slice(1))}>

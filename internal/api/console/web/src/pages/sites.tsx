@@ -4,7 +4,7 @@ import { capitalize, compareText, count, dateTime, duration, integer, matches, s
 import { now, useStatus, useView } from "../live";
 import { Badge, type Children, Empty, Filter, Loaded, Page, Remark, Section } from "../parts/basics";
 import { accessLogLink, figureColumns, isAlarming, RequestNotices, useRequests } from "../parts/requests";
-import { isServiceName, ServiceLinks } from "../parts/services";
+import { isServiceName, PortAddress, ServiceLinks } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { link, useParams } from "../router";
 import type { EdgeNode, EdgeRoute, ServiceRequests, Sites, Stack } from "../wire";
@@ -216,7 +216,9 @@ export function AddressesSection({ stack }: { stack: Stack }) {
     .map(([key, site]): Row => ({ ...site, key }))
     .filter((site) => services.some((s) => servicesOf(site).includes(s.Name)))
     .sort((a, b) => compareText(a.key, b.key));
-  const ports = services.flatMap((s) => (s.Ports ?? []).map((port) => `${port} (${s.Name})`));
+  const ports = Object.entries(stack.Addresses ?? {}).flatMap(([service, addresses]) =>
+    (addresses ?? []).map((address) => ({ service, address })),
+  );
   const lacksProxy = view?.Enabled === false && services.some((s) => s.URLs);
   if (rows.length + ports.length === 0 && !lacksProxy) return null;
 
@@ -236,7 +238,16 @@ export function AddressesSection({ stack }: { stack: Stack }) {
           text="The stack's host names do not work, because the reverse proxy is disabled. An admin can enable it with `shoal edge enable`."
         />
       )}
-      {ports.length > 0 && <p class="muted">Published ports: {ports.sort(compareText).join(", ")}</p>}
+      <Table
+        label="Published ports"
+        columns={[
+          { title: "Published port", cell: (p) => <PortAddress address={p.address} /> },
+          { title: "Service", kind: "text", cell: (p) => <ServiceLinks names={[p.service]} /> },
+        ]}
+        rows={ports}
+        rowKey={(p) => p.service + p.address}
+        pageSize={10}
+      />
     </Section>
   );
 }

@@ -248,7 +248,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       <FollowSection stack={stack} />
       <Services services={services} stack={Name} />
       <VariablesSection stack={stack} />
-      <VolumesSection stack={Name} />
+      <VolumesSection includes={(v) => v.Stack === Name} />
       <DeploysSection stack={stack} />
       <PreviewsSection stack={stack} />
       <PolicySection stack={stack} />

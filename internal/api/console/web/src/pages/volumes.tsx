@@ -1,5 +1,6 @@
 // The swarm's volumes, and how safe their data is.
 
+import type { Loadable } from "../api";
 import { bytes, count, duration, integer, matches, type Maybe, sortedByName, sum } from "../format";
 import { now, usePolledView, useStatus, useView } from "../live";
 import { BackupButtons } from "../parts/backups";
@@ -18,17 +19,19 @@ import type {
   Volumes,
 } from "../wire";
 
-type Row = VolumeRow & { received?: number };
+/** risk is what `shoal backup status` says of the volume, which only admins get. */
+type Row = VolumeRow & { received?: number; risk?: string };
 
 const unsafe = "no replica or backup";
 
 /** Goes by what exists, and not by what is set up. */
 const isUnsafe = (v: VolumeRow) => !v.Copies?.some((copy) => copy.At) && !v.Backup.Saved?.At;
 
-function stateOf(v: VolumeRow): [state: string, tone: string] {
+function stateOf(v: Row): [state: string, tone: string] {
   if (v.Moving) return [{ backup: "restoring", copy: "recovering" }[v.Moving.Source] ?? "moving", "busy"];
   if (v.Lost || v.Problems?.some((p) => p.Kind === "lost")) return ["lost", "critical"];
   if (isUnsafe(v)) return [unsafe, "warning"];
+  if (v.risk) return ["at risk", "warning"];
   return v.Problems?.length ? ["warning", "warning"] : ["ok", "good"];
 }
 
@@ -66,14 +69,12 @@ function Backup({ volume, can }: { volume: Row; can: Maybe<string[]> }) {
   );
 }
 
-const servicesOf = (v: Row) => [...new Set(v.UsedBy?.map((slot) => slot.replace(/\.\d+$/, "")))];
-
 const columns: Column<Row>[] = [
   { title: "Volume", cell: (v) => <strong>{v.Name}</strong>, sort: (v) => v.Name },
   { title: "State", cell: (v) => <Badge state={stateOf(v)[0]} tone={stateOf(v)[1]} /> },
   { title: "Primary node", kind: "text", cell: (v) => v.Home, sort: (v) => v.Home },
   { title: "Size", kind: "number", cell: (v) => bytes(v.Size || undefined), sort: (v) => v.Size },
-  { title: "Used by", kind: "text", cell: (v) => <ServiceLinks names={servicesOf(v)} /> },
+  { title: "Used by", kind: "text", cell: (v) => <ServiceLinks names={v.Services ?? []} /> },
   {
     title: "Replicas",
     kind: "text",
@@ -121,6 +122,7 @@ function listRemarks(v: Row, advice: string): Children[] {
       <Remark tone={p.Kind === "lost" ? "critical" : "warning"} text={markCommands(p.Text.replace(/^v/, "V"))} />
     )),
     failedMove && <Remark tone="idle" text={`The move to ${v.LastMove!.Node} failed: ${v.LastMove!.Err}`} />,
+    stateOf(v)[0] === "at risk" && !v.Problems?.length && <Remark tone="warning" text={"In a disaster: " + v.risk} />,
     needsAdvice && <Remark tone="warning" text={advice} />,
   ];
 }
@@ -143,10 +145,12 @@ const partColumns: Column<BackupPart>[] = [
   { title: "Note", kind: "text", cell: (p) => p.Risk || p.Warning || p.Note },
 ];
 
+const useBackups = (isWanted: boolean) =>
+  usePolledView<BackupStatus>(Boolean(useStatus()?.Admin) && isWanted && "backups", 10_000);
+
 /** What `shoal backup status` prints. */
-function Backups() {
+function Backups({ data, error }: Loadable<BackupStatus>) {
   const { filter } = useParams();
-  const { data, error } = usePolledView<BackupStatus>("backups", 10_000);
   if (!data) return error ? <Remark tone="warning" text="Cannot list the backups: see `shoal backup status`" /> : null;
 
   const parts = (data.Parts ?? []).map((p, i) => ({ ...p, key: String(i) }));
@@ -166,13 +170,14 @@ function Backups() {
   );
 }
 
-/** Adds the sizes and the progress of moves, and puts the volumes with problems first. */
-function useRows(all: VolumeRow[]): Row[] {
+/** Adds the sizes, the risks and the progress of moves, and puts the volumes with problems first. */
+function useRows(all: VolumeRow[], backups?: BackupStatus): Row[] {
+  const risks = new Map(backups?.Parts?.filter((p) => p.Kind === "volume").map((p) => [p.Name, p.Risk]));
   const sizes = usePolledView<Progress>(all.length > 0 && "progress/sizes", 60_000).data?.Bytes;
   const moves = usePolledView<Progress>(all.some((v) => v.Moving) && "progress/moves", 2000).data?.Bytes;
 
   return all
-    .map((v): Row => ({ ...v, Size: sizes?.[v.ID] || v.Size, received: moves?.[v.ID] }))
+    .map((v): Row => ({ ...v, Size: sizes?.[v.ID] || v.Size, received: moves?.[v.ID], risk: risks.get(v.Ref) }))
     .sort((a, b) => urgency(b) - urgency(a));
 }
 
@@ -202,10 +207,11 @@ function VolumeTable({
   );
 }
 
-/** Lists a stack's volumes, on the stack's page. */
-export function VolumesSection({ stack }: { stack: string }) {
+/** Lists the volumes of a stack or a node, on its page. */
+export function VolumesSection({ includes }: { includes: (volume: VolumeRow) => boolean }) {
   const view = useView<Volumes>("volumes").data;
-  const rows = useRows(sortedByName(view?.Volumes).filter((v) => v.Stack === stack));
+  const volumes = sortedByName(view?.Volumes).filter(includes);
+  const rows = useRows(volumes, useBackups(volumes.length > 0).data);
   if (!view || rows.length === 0) return null;
 
   return (
@@ -218,8 +224,8 @@ export function VolumesSection({ stack }: { stack: string }) {
 
 function Content(view: Volumes) {
   const { filter } = useParams();
-  const status = useStatus();
-  const rows = useRows(sortedByName(view.Volumes));
+  const backups = useBackups(true);
+  const rows = useRows(sortedByName(view.Volumes), backups.data);
   const unsafeCount = rows.filter(isUnsafe).length;
   const summary = rows.length > 0 && (
     <>
@@ -234,7 +240,7 @@ function Content(view: Volumes) {
       <VolumeTable
         view={view}
         columns={columns}
-        rows={rows.filter((v) => matches(filter, v.Name, v.Stack, v.Home, stateOf(v)[0], v.UsedBy?.join(" ")))}
+        rows={rows.filter((v) => matches(filter, v.Name, v.Stack, v.Home, stateOf(v)[0], v.Services?.join(" ")))}
 
         empty={
           rows.length > 0 ? (
@@ -246,7 +252,7 @@ function Content(view: Volumes) {
           )
         }
       />
-      {status?.Admin && <Backups />}
+      <Backups {...backups} />
     </Page>
   );
 }

@@ -226,7 +226,13 @@ export function ActionButtons({ actions, can }: { actions: Action[]; can?: strin
       {actions
         .filter((action) => can?.includes(action.name))
         .map((action) => (
-          <button key={action.title} aria-label={action.title} title={obstacle} onClick={() => openAction(action)}>
+          <button
+            type="button"
+            key={action.title}
+            aria-label={action.title}
+            title={obstacle}
+            onClick={() => openAction(action)}
+          >
             {action.verb}
           </button>
         ))}

@@ -196,6 +196,7 @@ const statesByTone = {
     "pending",
     "disconnected",
     "disk full",
+    "holds data",
   ],
   critical: ["critical", "down", "failing", "failed", "rejected", "orphaned"],
   idle: [

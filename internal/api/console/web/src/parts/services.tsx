@@ -41,6 +41,11 @@ export function SiteLink({ url }: { url: string }) {
   );
 }
 
+/** Shows where a published port answers, as a link if the server has made it a URL. */
+export function PortAddress({ address }: { address: string }) {
+  return /^https?:\/\/\S+$/.test(address) ? <SiteLink url={address} /> : <span>{address}</span>;
+}
+
 /** Tells a name from what the server puts in its place, such as "(console)" or "(another stack's)". */
 export const isServiceName = (text: string) => /^\w[^()]*$/.test(text);
 

@@ -2,9 +2,9 @@
 
 import { useRef } from "preact/hooks";
 import { Failure, get, useLoaded } from "../api";
-import type { Stack, VariableRow, Variables } from "../wire";
+import type { Stack, VariableID, VariableRow, Variables } from "../wire";
 import { type Action, ActionButtons } from "./action";
-import { Ago, Command, Empty, ErrorNotice, Section } from "./basics";
+import { Ago, Command, Empty, ErrorNotice, Notice, Section } from "./basics";
 import { Dialog, DialogButton } from "./dialog";
 import { Field, TextField } from "./form";
 import { type Column, Table } from "./table";
@@ -12,7 +12,7 @@ import { type Column, Table } from "./table";
 const actionName = "change-variables";
 const dotEnv = ".env";
 
-const displayName = ({ Name, File }: VariableRow) => (File === dotEnv ? Name : `${Name} (${File})`);
+export const displayName = ({ Name, File }: VariableID) => (File === dotEnv ? Name : `${Name} (${File})`);
 
 /** Returns 64 random hexadecimal digits, as `shoal env set --generate` does. */
 function generateValue(): string {
@@ -38,6 +38,22 @@ function NewValueField({ label, name }: { label: string; name: string }) {
   );
 }
 
+/** Names the variables that must be imported before any other can be deployed. */
+function Unstored({ stack }: { stack: Stack }) {
+  if (!stack.Unstored) return null;
+
+  const action = { ...importAction(stack, stack.Unstored[0].File), title: "Import the missing variables" };
+  return (
+    <Notice tone="warning">
+      <p>
+        The last deploy took {stack.Unstored.map(displayName).join(", ")} from the computer that ran it. Shoal needs
+        these values before it can deploy a change of any variable.
+      </p>
+      <ActionButtons actions={[action]} can={stack.Can} />
+    </Notice>
+  );
+}
+
 /** Completes an action that changes variables, and lets the user postpone its deploy. */
 function variableAction(stack: Stack, action: Omit<Action, "name" | "target">): Action {
   return {
@@ -46,6 +62,7 @@ function variableAction(stack: Stack, action: Omit<Action, "name" | "target">): 
     target: stack.Name,
     fields: (
       <>
+        {action.verb !== "Import" && <Unstored stack={stack} />}
         {action.fields}
         {stack.Revisions?.some((r) => r.WasLive) && (
           <label class="check">
@@ -77,7 +94,7 @@ const addAction = (stack: Stack) =>
     },
   });
 
-const importAction = (stack: Stack) =>
+const importAction = (stack: Stack, file = dotEnv) =>
   variableAction(stack, {
     verb: "Import",
     title: "Import an env file",
@@ -94,7 +111,7 @@ const importAction = (stack: Stack) =>
           label="Path of the file"
           name="file"
           required
-          defaultValue={dotEnv}
+          defaultValue={file}
           hint="Keep .env, or enter the path of an env_file entry in the Compose file."
         />
       </>
@@ -197,6 +214,7 @@ export function VariablesSection({ stack }: { stack: Stack }) {
       title="Variables"
       actions={<ActionButtons actions={[importAction(stack), addAction(stack)]} can={stack.Can} />}
     >
+      <Unstored stack={stack} />
       <Table
         label="Variables"
         columns={columns}
