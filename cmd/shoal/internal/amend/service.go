@@ -36,6 +36,11 @@ func (c *Cli) wrapServiceChange(change *cobra.Command) {
 	run := change.RunE
 	change.RunE = func(cmd *cobra.Command, args []string) error {
 		api := &serviceClient{APIClient: c.Cli.Client(), cli: c.Cli, flags: cmd.Flags()}
+		api.requested, api.earlier = 1, EarlierTasks{}
+		if cmd.Name() == "scale" {
+			api.requested = len(args)
+		}
+
 		out := c.Cli.Out()
 		c.api = api
 		c.out = streams.NewOut(noticeFilter{out})
@@ -56,11 +61,7 @@ func (c *Cli) wrapServiceChange(change *cobra.Command) {
 			c.warnOfOutcome(cmd, converged)
 		}
 
-		requested := 1
-		if cmd.Name() == "scale" {
-			requested = len(args)
-		}
-		if len(interrupts) == 0 || len(api.changed) < requested {
+		if len(interrupts) == 0 || len(api.changed) < api.requested {
 			return err
 		}
 
@@ -91,6 +92,9 @@ type serviceClient struct {
 	changed  []string // service IDs
 	activity string   // of the service that was inspected last, if it is held
 
+	requested int // the number of changes that the command makes before it waits
+	earlier   EarlierTasks
+
 	withCanaries []string // of changed
 	ownsWait     bool     // see takeOverWait
 }
@@ -112,6 +116,10 @@ func (c *serviceClient) ServiceUpdate(
 	id string,
 	o client.ServiceUpdateOptions,
 ) (client.ServiceUpdateResult, error) {
+	if detach, _ := c.flags.GetBool("detach"); !detach || c.ownsWait {
+		c.earlier.Add(ctx, c.APIClient, make(client.Filters).Add("service", id))
+	}
+
 	updated, err := c.APIClient.ServiceUpdate(ctx, id, o)
 	if err == nil {
 		c.changed = append(c.changed, id)

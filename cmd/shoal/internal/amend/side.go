@@ -118,7 +118,12 @@ func (c *serviceClient) ServiceInspect(
 	id string,
 	o client.ServiceInspectOptions,
 ) (client.ServiceInspectResult, error) {
-	found, err := c.APIClient.ServiceInspect(ctx, id, o)
+	api := c.APIClient
+	if len(c.changed) == c.requested { // the wait has begun
+		api = waitClient{api, c.earlier}
+	}
+
+	found, err := api.ServiceInspect(ctx, id, o)
 	c.activity = ""
 	if s := &found.Service; s.UpdateStatus != nil && s.Spec.Mode.Replicated != nil {
 		_, c.activity, _ = strings.Cut(s.UpdateStatus.Message, "update in progress: ")

@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"shoal.dev/shoal/cmd/shoal/internal/amend"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
@@ -163,6 +164,11 @@ func runDeploy(
 		defer func() { *report = d.Report(ctx) }()
 	}
 
+	earlier := amend.EarlierTasks{}
+	if waitsAsDocker {
+		earlier.Add(ctx, dockerCLI.Client(), deployed.Filter(opts.Stack))
+	}
+
 	switch err := d.Start(ctx); {
 	case errors.Is(err, deploy.ErrNothingToConfirm):
 		return nil
@@ -171,7 +177,7 @@ func runDeploy(
 	case waits:
 		return d.Wait(ctx)
 	case waitsAsDocker:
-		return waitAsDocker(ctx, dockerCLI, d, opts.IsQuiet)
+		return waitAsDocker(ctx, earlier.WaitCli(dockerCLI), d, opts.IsQuiet)
 	case !opts.ShowsProgress && !flags.Changed("detach"):
 		fmt.Fprintln(dockerCLI.Err(), "Since --detach=false was not specified, tasks will be created in the background.")
 		fmt.Fprintln(dockerCLI.Err(), "In a future release, --detach=false will become the default.")
