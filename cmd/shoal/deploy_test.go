@@ -27,10 +27,12 @@ import (
 type deploySwarm struct {
 	control *control.Control
 	api     http.Handler
-	// failures is the number of lists of tasks that are yet to fail.
+	// failures is the number of requests for a stack's progress that are yet to fail.
 	failures atomic.Int32
 	// requests counts all of them.
 	requests atomic.Int32
+	// submittedAt is that count at the last submission.
+	submittedAt atomic.Int32
 	// level, if set, replaces the answer of the route that says whether an upgrade is finished. "" is a missing route.
 	level atomic.Pointer[string]
 	// meeting, if set, makes the next requests for a stack's state and for its variables wait for each other.
@@ -38,8 +40,8 @@ type deploySwarm struct {
 }
 
 func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if strings.HasSuffix(r.URL.Path, "/tasks") && s.failures.Add(-1) >= 0 {
-		http.Error(w, "The swarm does not have a leader.", http.StatusServiceUnavailable)
+	if strings.HasSuffix(r.URL.Path, "/progress") && s.failures.Add(-1) >= 0 {
+		httpapi.RespondError(w, r, errdefs.ErrUnavailable.WithMessage("The swarm does not have a leader."))
 		return
 	}
 
@@ -58,7 +60,9 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	s.requests.Add(1)
+	if n := s.requests.Add(1); strings.HasSuffix(r.URL.Path, "/revisions") {
+		s.submittedAt.Store(n)
+	}
 	s.api.ServeHTTP(w, r)
 }
 
@@ -89,6 +93,7 @@ func (s *deploySwarm) meet(r *http.Request) bool {
 //	level JSON            makes the daemon answer so about its upgrade; with '', it lacks that route
 //	together              fails the next deploy unless it asks for the state and the variables in one round trip
 //	requests N            prints how many requests two deploys of N services take, with a secret for each
+//	waited N              fails if more than N requests have followed the last submission
 func TestDeploy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("its scripts take minutes, and almost any change makes them run again")
@@ -118,6 +123,14 @@ func TestDeploy(t *testing.T) {
 				ts.Check(ts.Exec("shoal", "deploy", "--detach", "-q", "-f", "many.yaml", "-p", "many"+args[0]))
 			}
 			fmt.Fprintln(ts.Stdout(), swarmOf(ts).requests.Load())
+		},
+		"waited": func(ts *testscript.TestScript, _ bool, args []string) {
+			limit, err := strconv.Atoi(args[0])
+			ts.Check(err)
+
+			if got := int(swarmOf(ts).requests.Load() - swarmOf(ts).submittedAt.Load()); got > limit {
+				ts.Fatalf("got %d requests during the wait, want at most %d", got, limit)
+			}
 		},
 		"unwritten": func(ts *testscript.TestScript, fails bool, args []string) {
 			before := listSpecVersions(snapshot(ts))

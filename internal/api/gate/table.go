@@ -41,6 +41,7 @@ func openRoutes() []route {
 
 		viewer("GET", shoalapi.PathVerdicts),
 		viewer("GET", shoalapi.PathStack),
+		viewer("GET", shoalapi.PathStackProgress),
 		operator("POST", shoalapi.PathStackRevisions),
 		operator("POST", shoalapi.PathStackRollback),
 		operator("POST", shoalapi.PathStackRestore),

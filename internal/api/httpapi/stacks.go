@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -23,6 +24,7 @@ type Stacks interface {
 	EndKeptRestriction(ctx context.Context, stack, name string) error
 
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
+	StackProgress(ctx context.Context, name string, known []string) (*shoalapi.StackProgress, error)
 	Verdicts(ctx context.Context, stack string) ([]shoalapi.Verdict, error)
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
@@ -40,6 +42,11 @@ func (a *api) stackRoutes() []route {
 					"state, `IsDown`, and its diagnosis in `Findings`").
 			query(boolParam("brief", "Skips the content of the revisions")).
 			returns(shoalapi.Stack{}),
+		get(shoalapi.PathStackProgress, with(a.awaitStackProgress)).
+			describe("getStackProgress",
+				"Returns the parts of a stack's state that the client lacks. If there are none, it waits for up to 5 s").
+			query(textParam("known", "The digests of the parts that the client has, separated by commas")).
+			returns(shoalapi.StackProgress{}),
 		get(shoalapi.PathVerdicts, with(a.listVerdicts)).previewable().
 			describe("listVerdicts", "Lists for each service what it should be doing, and whether it does").
 			query(textParam("stack", "Lists only the services of this stack")).
@@ -77,6 +84,15 @@ func (a *api) inspectStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, stack)
+}
+
+func (a *api) awaitStackProgress(c *call) error {
+	known := strings.FieldsFunc(c.query.Get("known"), func(r rune) bool { return r == ',' })
+	progress, err := a.Stacks.StackProgress(c.Context(), c.pathParam, known)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, progress)
 }
 
 func (a *api) listVerdicts(c *call) error {

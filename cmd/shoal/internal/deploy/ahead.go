@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -45,11 +44,9 @@ func (d *Deployment) readAhead(ctx context.Context) {
 	}
 
 	daemon.ReadAhead(ctx,
-		func(ctx context.Context) {
-			services, _ := deployed.Services(ctx, api, stack)
-			_, _ = deployed.Tasks(ctx, api, slices.Collect(maps.Values(services)))
-		},
-		func(ctx context.Context) { _, _ = fetchBrief(ctx, cli, stack) },
+		func(ctx context.Context) { _, _ = deployed.Services(ctx, api, stack) },
+		func(ctx context.Context) { _, _ = deployed.Brief(ctx, cli, stack) },
+		func(ctx context.Context) { _, _ = deployed.Current(ctx, cli, stack) },
 		func(ctx context.Context) { _, _ = VariableStore{Cli: cli, Stack: stack}.Fetch(ctx, true) },
 		func(ctx context.Context) { _, _ = deployed.Specs(ctx, api, nil) },
 		func(ctx context.Context) { _, _ = deployed.Revisions(ctx, api, stack) },
@@ -77,7 +74,10 @@ func (d *Deployment) tryRepeat(ctx context.Context) bool {
 		return false
 	}
 
-	if !maps.EqualFunc(d.current, result.Versions, isSettledAt) {
+	// The wait can use what was read ahead, unless the stack has changed since.
+	ahead, _ := deployed.Current(ctx, d.cli, d.opts.Stack)
+	isLive := findOutcome(ahead.Stack, result.ID).State == cluster.RevisionLive
+	if !isLive || !maps.EqualFunc(ahead.Services, result.Versions, isSettledAt) {
 		daemon.DropReadAhead(ctx)
 	}
 	d.repeated = &result

@@ -3,10 +3,8 @@ package deploy
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"time"
@@ -193,25 +191,6 @@ func Inspect(ctx context.Context, cli command.Cli, name string) (stack shoalapi.
 	return stack, err
 }
 
-// errNoLeader goes with an answer from a manager's own replica, which may lack even the revision that was submitted.
-var errNoLeader = errors.New("the swarm has no leader")
-
-func fetchBrief(ctx context.Context, cli command.Cli, name string) (stack shoalapi.Stack, err error) {
-	resp, err := daemon.Do(ctx, cli, http.MethodGet, shoalapi.PathStack.For(name)+"?brief=1", "", nil)
-	if err != nil {
-		return stack, err
-	}
-	defer resp.Body.Close()
-
-	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxLongResponse)).Decode(&stack); err != nil {
-		return stack, fmt.Errorf("reading the state of stack %s: %w", name, err)
-	}
-	if resp.Header.Get(shoalapi.HeaderStale) != "" {
-		return stack, errNoLeader
-	}
-	return stack, nil
-}
-
 // findOutcome returns that of the revision with the ID, or a zero one.
 func findOutcome(stack shoalapi.Stack, id string) cluster.Outcome {
 	for _, r := range stack.Revisions {
@@ -221,3 +200,6 @@ func findOutcome(stack shoalapi.Stack, id string) cluster.Outcome {
 	}
 	return cluster.Outcome{}
 }
+
+// fetchBrief is for checkParent.
+var fetchBrief = deployed.Brief

@@ -27,7 +27,7 @@ const columnGap = "   "
 type board struct {
 	cli       command.Cli
 	printer   *progress.Printer
-	addresses *addressBook
+	addresses *addressBook // nil until a service is up
 
 	rows    map[string]*progress.Step // by service name
 	printed map[string]bool           // by service name, by a step's task, and for a promotion
@@ -39,12 +39,11 @@ type board struct {
 func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *board {
 	printer.CompleteAdvice(ctx)
 	return &board{
-		printer:   printer,
-		addresses: readAddressBook(ctx, cli),
-		cli:       cli,
-		rows:      map[string]*progress.Step{},
-		logTails:  map[string]map[string]logTail{},
-		printed:   map[string]bool{},
+		printer:  printer,
+		cli:      cli,
+		rows:     map[string]*progress.Step{},
+		logTails: map[string]map[string]logTail{},
+		printed:  map[string]bool{},
 	}
 }
 
@@ -82,7 +81,7 @@ func (b *board) show(ctx context.Context, title string, view serviceView, now ti
 			row.End("")
 		}
 
-		if labels.WantEdge(s.Spec.Labels) { // a staged rollout has added its routes only now
+		if b.addresses == nil || labels.WantEdge(s.Spec.Labels) { // a staged rollout has added its routes only now
 			b.addresses = readAddressBook(ctx, b.cli)
 		}
 		b.printer.Printf("%s", listBeside(title+describeResult(&s, tasks), b.addresses.find(ctx, &s, tasks)))

@@ -221,8 +221,8 @@ func (d *Deployment) readFiles(ctx context.Context) (err error) {
 
 // readSwarm reads the revisions before the services, so that a deploy which comes between shows as a conflict.
 func (d *Deployment) readSwarm(ctx context.Context) (err error) {
-	d.state, err = fetchBrief(ctx, d.cli, d.opts.Stack)
-	if err != nil && !errors.Is(err, errNoLeader) { // a write waits for an election
+	d.state, err = deployed.Brief(ctx, d.cli, d.opts.Stack)
+	if err != nil && !errors.Is(err, deployed.ErrNoLeader) { // a write waits for an election
 		return err
 	}
 

@@ -3,14 +3,12 @@ package deploy
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/canary"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -22,6 +20,8 @@ type serviceView struct {
 	api   swarm.Service // zero until the service exists
 	tasks []swarm.Task  // those with its spec
 	trial canary.Trial
+	// outageAge is how long ago the durations of Outage were measured.
+	outageAge time.Duration
 
 	lastChange time.Time // before this rollout
 	wasStopped bool      // before this rollout
@@ -61,23 +61,14 @@ func (s serviceView) hasRunningTaskSince(since time.Time) bool {
 	})
 }
 
-// look reads the revision's outcome and the stack's services.
+// look waits briefly for a change, and notes the revision's outcome and the stack's services.
 func (r *rollout) look(ctx context.Context) error {
-	stack, err := fetchBrief(ctx, r.cli, r.stack)
+	current, err := r.watch.Next(ctx)
 	if err != nil {
 		return err
 	}
 
-	byName, err := deployed.Services(ctx, r.cli.Client(), r.stack)
-	if err != nil {
-		return err
-	}
-
-	tasks, err := deployed.Tasks(ctx, r.cli.Client(), slices.Collect(maps.Values(byName)))
-	if err != nil {
-		return err
-	}
-
+	stack := current.Stack
 	if findOutcome(stack, r.submitted.ID).State == cluster.RevisionFailed {
 		markUnreached(&stack)
 	}
@@ -90,7 +81,8 @@ func (r *rollout) look(ctx context.Context) error {
 				return err
 			}
 		}
-		views[i] = r.newView(s, byName[s.Name], tasks[s.ID])
+		views[i] = r.newView(s, current.Services[s.Name], current.Tasks[s.ID])
+		views[i].outageAge = current.Age
 		views[i].isPulling = isPulling(stack.Stages, s.Name)
 	}
 	slices.SortFunc(views, func(a, b serviceView) int { return cmp.Compare(a.Name, b.Name) })
@@ -130,7 +122,7 @@ func markUnreached(stack *shoalapi.Stack) {
 func (r *rollout) newView(s shoalapi.StackService, api swarm.Service, tasks []swarm.Task) serviceView {
 	view := r.findService(s.Name)
 	s.Steps.Held = s.Steps.Held && s.State != string(status.Up) // without replicas, its steps run when it gets some
-	s.Steps.Steps = slices.DeleteFunc(s.Steps.Steps, func(step shoalapi.Step) bool {
+	s.Steps.Steps = slices.DeleteFunc(slices.Clone(s.Steps.Steps), func(step shoalapi.Step) bool {
 		r.seenRunning[step.Task] = r.seenRunning[step.Task] || step.Ended.IsZero()
 		return step.SpecVersion <= r.before[s.Name].Version.Index && !r.seenRunning[step.Task]
 	})

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -81,7 +82,7 @@ func CheckOrigin(ctx context.Context, cli command.Cli, name, file string) error 
 		return nil
 	}
 
-	state, err := fetchBrief(ctx, cli, name)
+	state, err := deployed.Brief(ctx, cli, name)
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,8 @@ func newOutageLog(printer *progress.Printer) outageLog {
 // note adds a look at a service. now is the daemon's time.
 func (l *outageLog) note(s serviceView, now time.Time) {
 	if s.Outage != nil {
-		l.began[s.Name], l.longest[s.Name] = now.Add(-s.Outage.Length), max(l.longest[s.Name], s.Outage.Length)
+		l.began[s.Name] = now.Add(-s.Outage.Length - s.outageAge)
+		l.longest[s.Name] = max(l.longest[s.Name], s.Outage.Length)
 		return
 	}
 
@@ -64,8 +65,8 @@ func (r *rollout) announceOutage(s serviceView) {
 		return
 	}
 
-	log := &r.outages
-	isLate := s.Outage.Length >= cmp.Or(cluster.QueueTimeout(&s.api.Spec), usualOutage)
+	log, length, patience := &r.outages, s.Outage.Length+s.outageAge, s.Outage.Patience-s.outageAge
+	isLate := length >= cmp.Or(cluster.QueueTimeout(&s.api.Spec), usualOutage)
 	if slices.Contains(log.announced, s.Name) || !isLate || r.outcome.Reason != "" || r.lastLive == 0 {
 		return
 	}
@@ -75,9 +76,9 @@ func (r *rollout) announceOutage(s serviceView) {
 	case s.Steps.Held && step.Task != "" && step.Ended.IsZero(): // the rollback of a stack would let the hook finish
 		wait = "Shoal waits for as long as its pre_start hook runs."
 		offer = advice.Command{"service", "rollback", s.Name}.Offer("To stop the hook, and go back")
-	case s.Outage.Patience > 0:
+	case patience > 0:
 		wait = fmt.Sprintf("Its new task may be migrating data, so Shoal waits for up to %s more, until %s.",
-			s.Outage.Patience.Round(time.Second), time.Now().Add(s.Outage.Patience).Format("15:04:05 MST"))
+			patience.Round(time.Second), time.Now().Add(patience).Format("15:04:05 MST"))
 		offer = r.offerToEndWait()
 	default:
 		return
@@ -92,7 +93,7 @@ func (r *rollout) announceOutage(s serviceView) {
 	}
 
 	warning := fmt.Sprintf("%s has been down for %s, and requests to it fail. %s",
-		s.Name, progress.Seconds(s.Outage.Length), wait)
+		s.Name, progress.Seconds(length), wait)
 	if len(others) > 0 {
 		warning += " " + subjectWithVerb(others, "is", "are") + " down too."
 	}

@@ -31,6 +31,9 @@ import (
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
+// previewInterval is how often a wait asks about a preview.
+const previewInterval = 100 * time.Millisecond
+
 // renewInterval is how often a rehearsal tells the swarm that its client is still there.
 const renewInterval = time.Minute
 
@@ -54,7 +57,7 @@ func awaitPreview(ctx context.Context, cli command.Cli, stack string, states ...
 	err error,
 ) {
 	answered := time.Now()
-	err = daemon.Poll(ctx, pollInterval, func() (_ bool, err error) {
+	err = daemon.Poll(ctx, previewInterval, func() (_ bool, err error) {
 		p, err = FetchPreview(ctx, cli, stack)
 		switch {
 		case err == nil:

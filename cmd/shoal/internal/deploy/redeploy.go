@@ -81,7 +81,7 @@ func (d *Deployment) EditVariables(ctx context.Context, edit shoalapi.VariableEd
 
 // DescribeFailedEdit returns what has become of the change of [Deployment.EditVariables] after Wait has failed.
 func (d *Deployment) DescribeFailedEdit(ctx context.Context) string {
-	stack, err := fetchBrief(ctx, d.cli, d.opts.Stack)
+	stack, err := deployed.Brief(ctx, d.cli, d.opts.Stack)
 	switch outcome := findOutcome(stack, d.submitted.ID); {
 	case err != nil || !outcome.State.HasEnded() && !outcome.WentBack:
 		return "The change of variables stays stored, unless the revision is rolled back."

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -23,8 +24,8 @@ import (
 )
 
 const (
-	// pollInterval is how often a wait asks, if that is quick.
-	pollInterval = 100 * time.Millisecond
+	// copiesInterval is how often the wait for an image's second copy asks.
+	copiesInterval = 250 * time.Millisecond
 	// preparationTime is how long the swarm lets the pull of an image take.
 	preparationTime = time.Hour
 	// safeCopies is the number of copies that an image needs to outlast a node.
@@ -144,6 +145,7 @@ type rollout struct {
 	now         func() time.Time // by the daemon's clock
 	began       time.Time        // by the same
 	deadline    *deadline
+	watch       *deployed.Watch
 	seenRunning map[string]bool      // by a step's task
 	wantedAt    map[string]time.Time // by task: when it was last seen as meant to run
 	silentSince time.Time            // zero while the daemon answers
@@ -158,7 +160,8 @@ func (r *rollout) await(parent context.Context, timeout time.Duration) error {
 	r.deadline, r.seenRunning, r.wantedAt = limit, map[string]bool{}, map[string]time.Time{}
 	r.now = daemon.ReadClock(ctx, r.cli.Client())
 	r.began = r.now().Add(-time.Since(r.sentAt)) // a quick rollback has started its tasks before this wait
-	err := daemon.Poll(ctx, pollInterval, func() (bool, error) { return r.check(ctx) })
+	r.watch = deployed.NewWatch(r.cli, r.stack)
+	err := r.follow(ctx)
 	if err == nil {
 		err = r.awaitCopies(ctx)
 	}
@@ -189,6 +192,22 @@ func (r *rollout) await(parent context.Context, timeout time.Duration) error {
 		_ = r.look(ctx) // err stands in any case
 	}
 	return r.explain(ctx, err)
+}
+
+// follow returns once the wait for the revision is over.
+func (r *rollout) follow(ctx context.Context) error {
+	defer r.watch.Reset()
+
+	for {
+		done, err := r.check(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case done, err != nil:
+			return err
+		}
+		daemon.DropReadAhead(ctx)
+	}
 }
 
 // checkMigrated returns an error if the revision runs on data that lacks its migrations. A rollback does not run them.
@@ -272,6 +291,7 @@ func (r *rollout) check(ctx context.Context) (done bool, err error) {
 		// The counts of tasks are read after the verdicts. If a service has just gone down, the next verdict says so.
 		isDone := r.hasSeenLive || !slices.ContainsFunc(r.services, serviceView.hasJustLostTasks)
 		r.hasSeenLive = true
+		r.watch.Reset()
 		return isDone, nil
 	}
 	return r.waitsForUser(), nil
@@ -356,7 +376,7 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 
 	var single []string
 	var problem, obstacle string // the daemon's words on the first of them, and on the first that is stalled
-	err := daemon.Poll(ctx, pollInterval, func() (bool, error) {
+	err := daemon.Poll(ctx, copiesInterval, func() (bool, error) {
 		var images []shoalapi.SwarmImage
 		_, err := daemon.DoJSON(ctx, r.cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &images)
 		if err != nil {

@@ -47,7 +47,7 @@ func (s VariableStore) Change(ctx context.Context, change cluster.VariableChange
 
 // ListUndeployed returns the variables that were stored or removed after the latest revision had read them.
 func (s VariableStore) ListUndeployed(ctx context.Context) []cluster.VariableID {
-	state, _ := fetchBrief(ctx, s.Cli, s.Stack) // after any error, the caller just names no variable
+	state, _ := deployed.Brief(ctx, s.Cli, s.Stack) // after any error, the caller just names no variable
 	if !state.HasVariables {
 		return nil
 	}
