@@ -97,8 +97,8 @@ var limits = []limit{
 	{"internal/control/reconcile/*", planner()},
 	// The API declares what it needs of others. It holds no policy and reads no store.
 	{"internal/api/httpapi", []string{"internal/api/httpapi/*", "internal/cluster", "internal/cluster/shoalapi",
-		"internal/control", "internal/control/transition", "internal/control/visible", "internal/engine",
-		"internal/monitor/doctor", "internal/monitor/tasklog"}},
+		"internal/control", "internal/control/check", "internal/control/transition", "internal/control/visible",
+		"internal/engine", "internal/monitor/doctor", "internal/monitor/tasklog"}},
 	{"internal/api/httpapi/compat", nil},
 	// The console reads records, and changes them only through the API.
 	{"internal/api/console", []string{"internal/api/...", "internal/cluster", "internal/cluster/shoalapi",

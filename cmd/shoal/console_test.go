@@ -147,7 +147,7 @@ func TestConsoleKeepsToTheGuards(t *testing.T) {
 	}
 
 	c.apply("deploy", edit("db", "x"))
-	c.expect("actions/deploy/preview", edit("pg", "x"), `"Verdict":"refused"`, "would write to volume shop_data")
+	c.expect("actions/deploy/preview", edit("pg", "x"), `"Severity":"refused"`, "would write to volume shop_data")
 
 	emptied := edit("db", "")
 	emptied.Basis = c.expect("actions/deploy/preview", emptied, `"Kind":"empty-values"`, "loses the value of PW")
@@ -185,7 +185,7 @@ func TestConsoleAsksAnAdminAboutAnOperatorsInputs(t *testing.T) {
 	edit.Basis = plan.Basis
 	admin.expect("actions/deploy", edit, `"Status":400`, "you have not allowed")
 
-	edit.Allow = []string{plan.Losses[0].Kind}
+	edit.Allow = []string{plan.Losses[0].Remedy.Allow}
 	admin.expect("actions/deploy", edit, `{"Message":`)
 }
 

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
-	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/text"
@@ -225,26 +225,23 @@ func (all OperatorInputs) Fingerprint() string {
 	return fmt.Sprintf("%s%.6x", shoalapi.AcceptancePrefix, sha256.Sum256([]byte(strings.Join(versions, "\n"))))
 }
 
-// Judge returns the inputs as losses, and a refusal unless there are none or allow accepts exactly these. A request
+// Judge returns the inputs as findings, and a refusal unless there are none or allow accepts exactly these. A request
 // that no admin attends accepts nothing: a Git deployment stores its --allow.
-func (all OperatorInputs) Judge(stack string, allow []string, isAttended bool) (found []shoalapi.Loss, _ error) {
-	kind, verdict := "", shoalapi.LossRefused
+func (all OperatorInputs) Judge(stack string, allow []string, isAttended bool) ([]shoalapi.PlanFinding, error) {
+	kind := ""
 	if isAttended {
 		kind = all.Fingerprint()
 	}
-	if isAttended && slices.Contains(allow, kind) {
-		verdict = shoalapi.LossWarns
-	}
 
+	var found []shoalapi.PlanFinding
 	for _, input := range all {
-		found = append(found, shoalapi.Loss{
-			Kind:    kind,
-			Text:    input.Origin + ", and " + input.Effect,
-			Advice:  input.Advice,
-			Verdict: verdict,
-		})
+		found = append(found, check.Caller{Allow: allow}.Judge(shoalapi.PlanFinding{
+			Code:   check.OperatorInput,
+			Text:   input.Origin + ", and " + input.Effect,
+			Remedy: shoalapi.Remedy{Text: input.Advice, Allow: kind},
+		}))
 	}
-	if len(all) == 0 || verdict == shoalapi.LossWarns {
+	if len(shoalapi.FilterFindings(found, shoalapi.SeverityRefusal)) == 0 {
 		return found, nil
 	}
 
@@ -257,8 +254,9 @@ func (all OperatorInputs) Judge(stack string, allow []string, isAttended bool) (
 	case slices.ContainsFunc(allow, shoalapi.IsAcceptance):
 		conclusion = "These inputs are not the ones that you have accepted, so check them again.\n" + conclusion
 	}
-	return found, refusal("an operator's input could take effect with an admin's rights:\n%s\n%s\n"+
-		"Guide: shoal docs team", losses.List(found), conclusion)
+
+	message := "an operator's input could take effect with an admin's rights:\n" + check.List(found) + "\n" + conclusion
+	return found, check.Refuse(message+"\nGuide: shoal docs team", found)
 }
 
 // Accept makes the inputs those of the admin in ctx, and records that.

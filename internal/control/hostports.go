@@ -33,8 +33,7 @@ func checkHostPorts(ctx context.Context, snap *store.Snapshot, s *cluster.Servic
 
 		cl, ok := store.Get[*cluster.Claim](snap, cluster.ClaimPort(port.Protocol, port.Port))
 		if ok && cl.Owner != s.ID {
-			return invalidArgument("port '%d' is already in use by %s as an ingress port",
-				port.Port, describePortOwner(ctx, snap, cl.OwnerName, cl.Owner))
+			return refusePort(ctx, snap, port.Port, "an ingress port", cl.OwnerName, cl.Owner)
 		}
 	}
 
@@ -49,8 +48,7 @@ func checkHostPorts(ctx context.Context, snap *store.Snapshot, s *cluster.Servic
 
 		for _, port := range cluster.FixedHostPorts(endpointSpec(other.Spec).Ports) {
 			if mesh[port] {
-				return invalidArgument("port '%d' is already in use by %s as a host-published port",
-					port.Port, describePortOwner(ctx, snap, other.Spec.Name, other.ID))
+				return refusePort(ctx, snap, port.Port, "a host-published port", other.Spec.Name, other.ID)
 			}
 		}
 	}
@@ -58,13 +56,22 @@ func checkHostPorts(ctx context.Context, snap *store.Snapshot, s *cluster.Servic
 	return nil
 }
 
-// describePortOwner names the service that has a port, if the person in ctx sees it.
-func describePortOwner(ctx context.Context, snap *store.Snapshot, name, id string) string {
-	view := visible.To(ctx)
+// PortTakenError refuses a port that another service has. It is an InvalidArgument error.
+type PortTakenError struct {
+	error
+	// Owner is the name of that service, which the user may not be allowed to see.
+	Owner string
+}
+
+func (e PortTakenError) Unwrap() error { return e.error }
+
+// refusePort returns a [PortTakenError]. Its message names the service only if the person in ctx sees it.
+func refusePort(ctx context.Context, snap *store.Snapshot, port uint32, kind, name, id string) error {
+	view, owner := visible.To(ctx), fmt.Sprintf("service '%s' (%s)", name, id)
 	if _, ok := visible.Get[*cluster.Service](view, snap, id); !ok && !view.SeesStack("") {
-		return "another stack's service"
+		owner = "another stack's service"
 	}
-	return fmt.Sprintf("service '%s' (%s)", name, id)
+	return PortTakenError{invalidArgument("port '%d' is already in use by %s as %s", port, owner, kind), name}
 }
 
 // checkClearOfManagers rejects a mesh port that would take the connections to a manager. Nodes could not reconnect,

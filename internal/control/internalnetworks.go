@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 )
 
@@ -46,6 +47,7 @@ func findGainedOutboundAccess(snap *store.Snapshot, s, old *cluster.Service) []l
 	}
 
 	return []losses.Loss{{
+		Code: check.WiderAccess,
 		Kind: shoalapi.AllowRestrictions,
 		Text: fmt.Sprintf("its port or route gives %s outbound access, although all its networks are internal",
 			s.Spec.Name),

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
@@ -159,6 +160,7 @@ func FindPoliciesLeftBehind(ctx context.Context, snap *store.Snapshot, specs rol
 
 		stack := spec.Labels[cluster.LabelStack]
 		named, found = append(named, left.Stack), append(found, losses.Loss{
+			Code: check.EscapedPolicy,
 			Kind: shoalapi.AllowRestrictions,
 			Text: fmt.Sprintf("%s takes over volume %s from stack %s, whose policy %s does not cover the new name, "+
 				"and whose operators keep their roles", name, left.Volume, left.Stack, left.Policy.Stacks),

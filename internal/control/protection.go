@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
@@ -92,7 +93,15 @@ func listFormerNeighbors(ctx context.Context, snap *store.Snapshot, name string)
 // updateUnlessProtected is [Manager.Update] for a request about a single object, as Docker's client sends them. It
 // refuses one that takes something away from a protected stack, and keeps track of what a stack has closed.
 func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) error) error {
-	return m.Update(ctx, func(tx *store.Tx) error {
+	_, err := m.updateAndWarn(ctx, fn)
+	return err
+}
+
+// updateAndWarn is [Manager.updateUnlessProtected] for a request whose response has warnings. It returns what a stack
+// loses by the update of one of its services.
+func (m *Manager) updateAndWarn(ctx context.Context, fn func(*store.Tx) error) (warnings []string, err error) {
+	err = m.Update(ctx, func(tx *store.Tx) error {
+		warnings = nil
 		if err := fn(tx); err != nil {
 			return err
 		}
@@ -102,12 +111,19 @@ func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) 
 			return m.trackGuards(tx)
 		}
 
-		events := tx.Events()
-		if hasProtectedStack(tx.Snapshot) {
-			for _, e := range events {
-				if err := checkProtection(ctx, tx.Snapshot, e); err != nil {
-					return cmp.Or(checkRole(ctx, tx.Snapshot, e), err)
-				}
+		events, mayBeProtected := tx.Events(), hasProtectedStack(tx.Snapshot)
+		for _, e := range events {
+			isUpdate := reconfiguresStackService(e)
+			if !isUpdate && !mayBeProtected {
+				continue
+			}
+
+			judged, err := checkWrite(ctx, tx.Snapshot, e)
+			if err != nil {
+				return cmp.Or(checkRole(ctx, tx.Snapshot, e), err)
+			}
+			if isUpdate {
+				warnings = append(warnings, describeLosses(judged)...)
 			}
 		}
 
@@ -121,6 +137,29 @@ func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) 
 		}
 		return nil
 	})
+	return warnings, err
+}
+
+// reconfiguresStackService reports whether a write changes more of a stack's service than its number of tasks. Scaling
+// and restarts take nothing away, and must not cost a comparison of the whole stack.
+func reconfiguresStackService(e store.Event) bool {
+	old, wasService := e.Old.(*cluster.Service)
+	s, isService := e.New.(*cluster.Service)
+	if !wasService || !isService || s.Spec.Labels[cluster.LabelStack] == "" {
+		return false
+	}
+
+	spec := s.Spec
+	spec.Mode, spec.TaskTemplate.ForceUpdate = old.Spec.Mode, old.Spec.TaskTemplate.ForceUpdate
+	return !SameSpec(spec, old.Spec)
+}
+
+// describeLosses returns the losses as warnings of Docker's API.
+func describeLosses(judged []shoalapi.PlanFinding) (warnings []string) {
+	for _, f := range judged {
+		warnings = append(warnings, f.Text+": "+f.Remedy.Text)
+	}
+	return warnings
 }
 
 // checkRole returns the refusal of a change by the user's role. That comes first, since a loss names settings.
@@ -145,22 +184,22 @@ func hasProtectedStack(snap *store.Snapshot) bool {
 // stackKinds lists the records that `stack rm` removes.
 var stackKinds = []cluster.Kind{cluster.KindService, cluster.KindNetwork, cluster.KindSecret, cluster.KindConfig}
 
-// checkProtection checks one write, which snap includes.
-func checkProtection(ctx context.Context, snap *store.Snapshot, e store.Event) error {
+// checkWrite returns what one write takes away, or its refusal. snap includes the write.
+func checkWrite(ctx context.Context, snap *store.Snapshot, e store.Event) ([]shoalapi.PlanFinding, error) {
 	if e.Old != nil && slices.Contains(stackKinds, e.Kind) {
 		name, stack := cluster.SubjectOf(e.Old)
 		leavesStack := e.New == nil || visible.StackOf(snap, e.New) != stack
 		if leavesStack && IsProtected(snap, stack) {
-			return refusal("%s %s belongs to the protected stack %s:\nto remove it, first run "+
-				"'shoal stack unprotect %[3]s'\n%s", e.Kind, name, stack, losses.Guide)
+			return nil, refusal("%s %s belongs to the protected stack %s:\nto remove it, first run "+
+				"'shoal stack unprotect %[3]s'\n%s", e.Kind, name, stack, check.Guide)
 		}
 	}
 
 	if removed, isService := e.Old.(*cluster.Service); isService && e.New == nil {
 		if err := checkRemovalForNeighbors(ctx, snap, removed); err != nil {
-			return err
+			return nil, err
 		}
-		return checkRemovalOfBalancer(ctx, snap, removed)
+		return nil, checkRemovalOfBalancer(ctx, snap, removed)
 	}
 
 	switch record := e.New.(type) {
@@ -172,7 +211,7 @@ func checkProtection(ctx context.Context, snap *store.Snapshot, e store.Event) e
 			return checkSecretLosses(ctx, snap, record)
 		}
 	}
-	return nil
+	return nil, nil
 }
 
 // checkRemovalForNeighbors refuses to remove a service whose router guards a path of a protected stack.
@@ -181,12 +220,10 @@ func checkRemovalForNeighbors(ctx context.Context, snap *store.Snapshot, removed
 	before := losses.Derive(losses.Stack{Specs: rollout.Specs{removed.Spec.Name: removed.Spec}})
 	after := losses.Derive(DescribeStack(ctx, snap, stack, nil))
 
-	var rules losses.Rules
-	var judged []shoalapi.Loss
-	for _, loss := range losses.CompareForNeighbors(before, after) {
-		judged = append(judged, rules.Judge(loss))
-	}
-	return rules.Refusal(stack, judged, "If you mean it, remove the route from the Compose file, and deploy it with")
+	caller := check.Caller{IsDockerCommand: true}
+	judged := losses.Judge(caller, losses.CompareForNeighbors(before, after))
+	return caller.RefuseLosses(stack, judged,
+		"If you mean it, remove the route from the Compose file, and deploy it with")
 }
 
 // checkRemovalOfBalancer refuses to remove a service if a router of its stack would then get the load balancer of a
@@ -203,15 +240,15 @@ func checkRemovalOfBalancer(ctx context.Context, snap *store.Snapshot, removed *
 	before := losses.Derive(losses.Stack{Specs: had})
 	after := losses.Derive(DescribeStack(ctx, snap, stack, StackSpecs(snap, stack)))
 
-	var rules losses.Rules
-	var judged []shoalapi.Loss
-	for _, loss := range losses.CompareForNeighbors(before, after) {
-		loss.Kind = "" // a removal has no --allow
-		loss.Advice = "first remove " + text.List(users) + ", or the routers there that use the load balancer of " +
+	found := losses.CompareForNeighbors(before, after)
+	for i := range found {
+		found[i].Kind = "" // a removal has no --allow
+		found[i].Advice = "first remove " + text.List(users) + ", or the routers there that use the load balancer of " +
 			removed.Spec.Name
-		judged = append(judged, rules.Judge(loss))
 	}
-	return rules.Refusal(stack, judged, "")
+
+	caller := check.Caller{IsDockerCommand: true}
+	return caller.RefuseLosses(stack, losses.Judge(caller, found), "")
 }
 
 // listBalancerUsers names the services of a removed service's stack whose routers name one of its load balancers, and
@@ -240,7 +277,11 @@ func listBalancerUsers(snap *store.Snapshot, removed *cluster.Service) (users []
 }
 
 // checkServiceLosses checks the creation of a service, for which old is nil, or its update.
-func checkServiceLosses(ctx context.Context, snap *store.Snapshot, old, s *cluster.Service) error {
+func checkServiceLosses(
+	ctx context.Context,
+	snap *store.Snapshot,
+	old, s *cluster.Service,
+) ([]shoalapi.PlanFinding, error) {
 	stack, name := s.Spec.Labels[cluster.LabelStack], s.Spec.Name
 	before, after := rollout.Specs{}, rollout.Specs{name: s.Spec}
 	if stack != "" {
@@ -260,16 +301,20 @@ func checkServiceLosses(ctx context.Context, snap *store.Snapshot, old, s *clust
 
 		// Whoever aborts a canary phase returns to the spec that has served all along.
 		if inForce := old.SpecInForce(); inForce != nil && SameSpec(*inForce, s.Spec) {
-			return nil
+			return nil, nil
 		}
 	}
 	had := DescribeStack(ctx, snap, stack, before)
-	return refuseLosses(snap, stack, had, changed, findGainedOutboundAccess(snap, s, old)...)
+	return judgeLosses(snap, stack, had, changed, findGainedOutboundAccess(snap, s, old)...)
 }
 
 // checkSecretLosses checks a new version of a secret as if the stack's services had it already. Docker's deploy stores
 // it first, and it would stay the current one even if their updates were refused.
-func checkSecretLosses(ctx context.Context, snap *store.Snapshot, version *cluster.Secret) error {
+func checkSecretLosses(
+	ctx context.Context,
+	snap *store.Snapshot,
+	version *cluster.Secret,
+) ([]shoalapi.PlanFinding, error) {
 	stack := version.Spec.Labels[cluster.LabelStack]
 	specs := StackSpecs(snap, stack)
 
@@ -279,15 +324,17 @@ func checkSecretLosses(ctx context.Context, snap *store.Snapshot, version *clust
 			changed.Secrets[id] = secretVersion(snap, version).data
 		}
 	}
-	return refuseLosses(snap, stack, DescribeStack(ctx, snap, stack, specs), changed)
+	return judgeLosses(snap, stack, DescribeStack(ctx, snap, stack, specs), changed)
 }
 
-func refuseLosses(snap *store.Snapshot, stack string, before, after losses.Stack, more ...losses.Loss) error {
-	rules := losses.Rules{IsProtected: IsProtected(snap, stack)}
-
-	var judged []shoalapi.Loss
-	for _, loss := range append(losses.Compare(losses.Derive(before), losses.Derive(after)), more...) {
-		judged = append(judged, rules.Judge(loss))
-	}
-	return rules.Refusal(stack, judged, "If you mean it, change the Compose file, and deploy it with")
+// judgeLosses returns what a request of Docker's API takes away from a stack, and an error if any of that is refused.
+func judgeLosses(
+	snap *store.Snapshot,
+	stack string,
+	before, after losses.Stack,
+	more ...losses.Loss,
+) ([]shoalapi.PlanFinding, error) {
+	caller := check.Caller{IsDockerCommand: true, IsProtected: IsProtected(snap, stack)}
+	judged := losses.Judge(caller, append(losses.Compare(losses.Derive(before), losses.Derive(after)), more...))
+	return judged, caller.RefuseLosses(stack, judged, "If you mean it, change the Compose file, and deploy it with")
 }

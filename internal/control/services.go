@@ -378,8 +378,7 @@ func claimPorts(ctx context.Context, tx *store.Tx, s, old *cluster.Service) erro
 			continue
 		}
 		if ok {
-			return invalidArgument("port '%d' is already in use by %s as an ingress port",
-				p.PublishedPort, describePortOwner(ctx, tx.Snapshot, cl.OwnerName, cl.Owner))
+			return refusePort(ctx, tx.Snapshot, p.PublishedPort, "an ingress port", cl.OwnerName, cl.Owner)
 		}
 
 		tx.Write(store.Create(&cluster.Claim{ID: id, Owner: s.ID, OwnerName: s.Spec.Name}))

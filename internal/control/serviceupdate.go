@@ -161,7 +161,7 @@ func (m *Manager) updateService(
 	found Lookups,
 ) (warnings []string, err error) {
 	rollback := opts.Rollback == "previous"
-	err = m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
+	lost, err := m.updateAndWarn(ctx, func(tx *store.Tx) error {
 		warnings = slices.Clone(found.warnings)
 		old, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
@@ -315,7 +315,7 @@ func (m *Manager) updateService(
 		}
 		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), found.takenByDocker)
 	})
-	return warnings, err
+	return append(warnings, slices.DeleteFunc(lost, isAmong(warnings))...), err
 }
 
 // sameEndpoint reports whether two specs have the same ports and endpoint mode once defaults are filled in.

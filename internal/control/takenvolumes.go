@@ -6,8 +6,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/visible"
 )
@@ -36,12 +36,14 @@ func FindWritersAtStart(
 
 // checkWritersAtStart judges the losses of [FindWritersAtStart] for the update of a single service.
 func checkWritersAtStart(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) ([]string, error) {
-	rules := losses.Rules{RefusesSevere: true}
+	var caller check.Caller // two copies of a database are refused even to Docker's client
+	judged := losses.Judge(caller, FindWritersAtStart(ctx, snap, old, &s.Spec))
 
 	var warnings []string
-	var judged []shoalapi.Loss
-	for _, loss := range FindWritersAtStart(ctx, snap, old, &s.Spec) {
-		warnings, judged = append(warnings, loss.Text), append(judged, rules.Judge(loss))
+	for _, f := range judged {
+		warnings = append(warnings, f.Text)
 	}
-	return warnings, rules.Refusal(s.Spec.Labels[cluster.LabelStack], judged, "If you mean it, deploy the stack with")
+
+	stack := s.Spec.Labels[cluster.LabelStack]
+	return warnings, caller.RefuseLosses(stack, judged, "If you mean it, deploy the stack with")
 }

@@ -6,8 +6,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
@@ -54,12 +54,10 @@ func checkFileMiddlewares(
 		return nil, nil // the fence refuses the request, and tells nothing of other stacks
 	}
 
-	rules := losses.Rules{Allow: allow}
-	var judged []shoalapi.Loss
-	for _, loss := range compareFileMiddlewares(ctx, snap, had, readFileMiddlewares(snap)) {
-		verdict := rules.Judge(loss)
-		verdict.Kind = "" // not every request has --allow, and the advice names the one that does
-		judged, warnings = append(judged, verdict), append(warnings, loss.Text)
+	caller := check.Caller{IsDockerCommand: true, Allow: allow}
+	judged := losses.Judge(caller, compareFileMiddlewares(ctx, snap, had, readFileMiddlewares(snap)))
+	for _, f := range judged {
+		warnings = append(warnings, f.Text)
 	}
-	return warnings, rules.Refusal("", judged, "")
+	return warnings, caller.RefuseLosses("", judged, "") // the advice names the one request that has --allow
 }

@@ -62,6 +62,9 @@ func (m *growingMask) hideInReport(r shoalapi.ChildReport) shoalapi.ChildReport 
 	for i, warning := range r.Warnings {
 		r.Warnings[i] = m.hide(warning)
 	}
+	for i, f := range r.Findings {
+		r.Findings[i].Text = m.hide(f.Text)
+	}
 	return r
 }
 

@@ -116,7 +116,7 @@ type call struct {
 	base     *view.Swarm // the state that the run starts from
 	isDryRun bool
 	warnings []string
-	losses   []shoalapi.Loss
+	findings []shoalapi.PlanFinding
 
 	openDatabases []shoalapi.OpenDatabase
 	revocation    shoalapi.Revocation

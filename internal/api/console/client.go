@@ -39,7 +39,7 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	switch {
 	case last.Applied:
 		c.warnings = append(c.warnings, last.Warnings...)
-		c.losses, c.openDatabases = last.Losses, last.OpenDatabases
+		c.findings, c.openDatabases = last.Findings, last.OpenDatabases
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the change of the stack took longer than %s: check what state it is in", actionTimeout)

@@ -61,10 +61,11 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		return nil, err
 	}
 
+	warnings, losses := splitFindings(c.findings)
 	p := &wire.Preview{
 		Changes:  view.DescribeChanges(changes, c.base.Records, after),
-		Warnings: dropLossWarnings(c.warnings, c.losses),
-		Losses:   c.losses,
+		Warnings: append(c.warnings, warnings...),
+		Losses:   losses,
 
 		OpenDatabases: c.openDatabases,
 	}
@@ -74,18 +75,24 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		}
 	}
 	for _, open := range c.openDatabases { // the page asks about it instead
-		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return strings.Contains(w, open.Warning()) })
+		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return w == open.Warning() })
 	}
 
 	p.Basis, err = c.hashBasis(changes, p.Changes)
 	return p, err
 }
 
-// dropLossWarnings removes the warnings that repeat a loss, which the page shows as a question.
-func dropLossWarnings(warnings []string, losses []shoalapi.Loss) []string {
-	return slices.DeleteFunc(warnings, func(warning string) bool {
-		return slices.ContainsFunc(losses, func(l shoalapi.Loss) bool { return strings.Contains(warning, l.Text) })
-	})
+// splitFindings returns the losses of a plan, which the page shows as questions, and the texts of its other warnings.
+func splitFindings(all []shoalapi.PlanFinding) (warnings []string, losses []shoalapi.PlanFinding) {
+	for _, f := range all {
+		switch {
+		case f.IsLoss():
+			losses = append(losses, f)
+		case f.Severity != shoalapi.SeverityNote:
+			warnings = append(warnings, f.Text)
+		}
+	}
+	return warnings, losses
 }
 
 // hashBasis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
@@ -93,7 +100,8 @@ func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Chang
 	input := c.input
 	input.Basis, input.Allow, input.LoopbackPorts = "", nil, nil // the user answers the questions after the preview
 	basis := []any{input}
-	for _, loss := range c.losses {
+	_, losses := splitFindings(c.findings)
+	for _, loss := range losses {
 		basis = append(basis, loss.Text)
 	}
 
@@ -131,7 +139,7 @@ func (c *call) confirm(ctx context.Context) error {
 	}
 
 	for _, loss := range p.Losses {
-		if loss.Verdict != shoalapi.LossWarns {
+		if loss.Severity != shoalapi.SeverityWarning {
 			return invalidArgument("nothing was applied, because you have not allowed this: %s", loss.Text)
 		}
 	}

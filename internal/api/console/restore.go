@@ -59,10 +59,12 @@ func describeRestore(stack string, request shoalapi.StackRestore, plan *shoalapi
 		Name:   stack,
 		Effect: fmt.Sprintf("Goes back to revision %d. All its services stop while the data is swapped.", plan.Revision),
 	}
+
+	warnings, losses := splitFindings(plan.Findings)
 	return &wire.Preview{
 		Changes:  []wire.Change{change},
-		Warnings: append(dropLossWarnings(plan.Warnings, plan.Losses), plan.Notes...),
-		Losses:   plan.Losses,
+		Warnings: append(warnings, plan.Notes...),
+		Losses:   losses,
 		Basis:    fmt.Sprintf("%s %d %q %q", plan.Point, plan.PlannedOn, request.Keep, request.Empty),
 		Restore:  &wire.RestorePreview{Volumes: plan.Volumes, Uncovered: plan.Uncovered, NextSteps: plan.NextSteps},
 	}

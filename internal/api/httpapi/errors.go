@@ -8,7 +8,9 @@ import (
 	"net/http"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/common"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 )
 
 // statusError is an error with an HTTP status that no errdefs class maps to.
@@ -96,7 +98,11 @@ func (a *api) handleError(ctx context.Context, c *call, err error) {
 		return
 	}
 
-	writeError(c.w, c.Request, status, err.Error())
+	var findings []shoalapi.PlanFinding
+	if refusal, ok := errors.AsType[*check.RefusalError](err); ok {
+		findings = refusal.Findings
+	}
+	writeError(c.w, c.Request, status, err.Error(), findings...)
 }
 
 // RespondError responds as a route that fails does, for the handlers in front of this package's.
@@ -104,9 +110,9 @@ func RespondError(w http.ResponseWriter, r *http.Request, err error) {
 	writeError(w, r, StatusOf(err), err.Error())
 }
 
-func writeError(w http.ResponseWriter, r *http.Request, status int, text string) {
-	b, err := json.Marshal(common.ErrorResponse{Message: text})
-	if err != nil { // a string always marshals
+func writeError(w http.ResponseWriter, r *http.Request, status int, text string, findings ...shoalapi.PlanFinding) {
+	b, err := json.Marshal(shoalapi.ErrorResponse{Message: text, Findings: findings})
+	if err != nil { // it is plain data
 		b = []byte(`{"message":"internal server error"}`)
 	}
 

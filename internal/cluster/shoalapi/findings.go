@@ -1,5 +1,7 @@
 package shoalapi
 
+import "slices"
+
 // PlanFinding is something that a person should know before an operation on a stack begins.
 type PlanFinding struct {
 	// Code names the cause for programs, such as "protected-stack".
@@ -8,6 +10,36 @@ type PlanFinding struct {
 	// Text states the finding in plain sentences. It quotes no secret.
 	Text   string
 	Remedy Remedy `json:"Remedy,omitzero"`
+}
+
+// IsLoss reports whether the finding is about something that the change takes away, so that a user may have to decide
+// on it.
+func (f PlanFinding) IsLoss() bool {
+	return f.Remedy.Allow != "" || f.Remedy.Action == ActionPrune || f.Severity == SeverityRefusal
+}
+
+// FilterFindings returns the findings that have one of the severities.
+func FilterFindings(all []PlanFinding, severities ...Severity) []PlanFinding {
+	return slices.DeleteFunc(slices.Clone(all), func(f PlanFinding) bool {
+		return !slices.Contains(severities, f.Severity)
+	})
+}
+
+// ListAllowValues returns the sorted values of --allow that accept the findings of a severity. The first is "" if no
+// value accepts one of those findings.
+func ListAllowValues(all []PlanFinding, severity Severity) (values []string) {
+	for _, f := range FilterFindings(all, severity) {
+		values = append(values, f.Remedy.Allow)
+	}
+
+	slices.Sort(values)
+	return slices.Compact(values)
+}
+
+// ErrorResponse is the body of a failed request. It adds to Docker's the findings for which a change was refused.
+type ErrorResponse struct {
+	Message  string        `json:"message"`
+	Findings []PlanFinding `json:",omitempty"`
 }
 
 // FindingCode is the cause of a [PlanFinding].
@@ -43,6 +75,7 @@ type RemedyAction string
 const (
 	ActionUnprotect    RemedyAction = "unprotect"     // end the protection of a stack
 	ActionDeploy       RemedyAction = "deploy"        // deploy services from the stack's files
+	ActionPrune        RemedyAction = "prune"         // also remove the services that have left the files
 	ActionRunJob       RemedyAction = "run-job"       // run a job
 	ActionRemoveSecret RemedyAction = "remove-secret" // delete a secret
 )

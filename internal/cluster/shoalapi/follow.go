@@ -167,8 +167,8 @@ type ChildReport struct {
 	Applied  bool     `json:",omitempty"`
 	Revision string   `json:",omitempty"`
 	Warnings []string `json:",omitempty"`
-	// Losses and OpenDatabases go with Applied, for an edit.
-	Losses        []Loss         `json:",omitempty"`
+	// Findings and OpenDatabases go with Applied, for an edit. Its Warnings are then only the child's own.
+	Findings      []PlanFinding  `json:",omitempty"`
 	OpenDatabases []OpenDatabase `json:",omitempty"`
 	// Converged and Error end a deploy.
 	Converged bool   `json:",omitempty"`

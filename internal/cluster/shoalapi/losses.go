@@ -5,12 +5,12 @@ import "strings"
 // PathStackProtection takes the POST of a [Protection].
 const PathStackProtection Pattern = Prefix + "/stacks/{id}/protection"
 
-// Protection says whether a stack refuses every [Loss] that a deploy does not allow, and its own removal.
+// Protection says whether a stack refuses every loss that a deploy does not allow, and its own removal.
 type Protection struct {
 	IsProtected bool
 }
 
-// The kinds of [Loss], which are the values of --allow.
+// The kinds of loss, which are the values of --allow.
 const (
 	AllowData         = "data"         // a path gets other data or none, or another stack writes to the same volume
 	AllowRoutes       = "routes"       // a route disappears, or would be shared
@@ -34,29 +34,9 @@ var LossKinds = []string{
 	AllowNoCheckpoint,
 }
 
-// AcceptancePrefix begins the kind of a [Loss] in which an operator's inputs would take effect with an admin's rights.
+// AcceptancePrefix begins the kind of a loss in which an operator's inputs would take effect with an admin's rights.
 // A fingerprint of those inputs follows, so allowing that kind accepts exactly the versions that the admin was shown.
 const AcceptancePrefix = "accept-"
 
-// IsAcceptance reports whether a kind of [Loss] begins with [AcceptancePrefix].
+// IsAcceptance reports whether a kind of loss begins with [AcceptancePrefix].
 func IsAcceptance(kind string) bool { return strings.HasPrefix(kind, AcceptancePrefix) }
-
-// Loss is something that a change takes away from a stack.
-type Loss struct {
-	// Kind is the one of [LossKinds] that allows it, or an acceptance, or "" if nothing allows it.
-	Kind string `json:",omitempty"`
-	// Text states the loss in one sentence, and Advice says how to avoid it. Neither quotes a secret.
-	Text    string
-	Advice  string `json:",omitempty"`
-	Verdict LossVerdict
-}
-
-// LossVerdict is what follows from a [Loss].
-type LossVerdict string
-
-// The values of [LossVerdict].
-const (
-	LossWarns   LossVerdict = "warning"  // it is allowed, or the stack asks no questions
-	LossAsks    LossVerdict = "question" // a client asks its user if it can, and otherwise warns
-	LossRefused LossVerdict = "refused"  // the change is refused unless it allows the kind
-)

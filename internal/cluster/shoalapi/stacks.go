@@ -41,6 +41,8 @@ type Submission struct {
 	Secrets  []swarm.SecretSpec `json:",omitempty"`
 	Configs  []swarm.ConfigSpec `json:",omitempty"`
 	Services []SubmittedService
+	// ExternalVolumes names the volumes that must exist already. In the mode compose, the leader looks for them.
+	ExternalVolumes []string `json:",omitempty"`
 	// Prune removes the stack's other services, except those whose full names are in Keep.
 	Prune bool     `json:",omitempty"`
 	Keep  []string `json:",omitempty"`
@@ -70,7 +72,7 @@ type Submission struct {
 	// Allow names the [LossKinds] that only warn. With OnlyWarns all do, unless the stack is protected.
 	Allow     []string `json:",omitempty"`
 	OnlyWarns bool     `json:",omitempty"`
-	// ListsLosses makes a dry run return refused losses in [Submitted.Losses] instead of failing.
+	// ListsLosses makes a dry run return refused losses in [Submitted.Findings] instead of failing.
 	ListsLosses bool `json:",omitempty"`
 	// IsUnfinished marks a dry run before the builds and copies. Its tmpfs mounts may be placeholders for bind mounts.
 	IsUnfinished bool `json:",omitempty"`
@@ -138,11 +140,10 @@ type Submitted struct {
 	// RolledBackTo is the number that a rollback has chosen.
 	RolledBackTo int `json:",omitempty"`
 	// Actions has Docker's lines, such as "Creating service shop_web".
-	Actions  []string `json:",omitempty"`
-	Warnings []string `json:",omitempty"`
-	Stages   []Stage  `json:",omitempty"`
-	// Losses is what the change takes away. Warnings repeats the text of each, for clients that know no losses.
-	Losses []Loss `json:",omitempty"`
+	Actions []string `json:",omitempty"`
+	Stages  []Stage  `json:",omitempty"`
+	// Findings has the plan's notes and warnings, and what the change takes away.
+	Findings []PlanFinding `json:",omitempty"`
 	// ChangesByHand lists those that the command keeps or undoes.
 	ChangesByHand []HandChange `json:",omitempty"`
 	// DetachWarnings is for a client that does not wait. One that waits learns the same from the revision's outcome.
@@ -151,17 +152,15 @@ type Submitted struct {
 	// with a migration, if none of them gets one.
 	Checkpointed []string `json:",omitempty"`
 	Unprotected  []string `json:",omitempty"`
-	// PlanNotes are sentences for the plan: which data gets a checkpoint and which does not, and what a rollback undoes.
-	PlanNotes []string `json:",omitempty"`
 	// Limitations lists why the stack does not get all promises. ShowsLimitations asks the client to show them,
-	// and means that PlanNotes does not repeat them.
+	// and means that Findings does not repeat them.
 	Limitations      []Limitation `json:",omitempty"`
 	ShowsLimitations bool         `json:",omitempty"`
 	// EvictedCheckpoints has the numbers of the revisions whose checkpoints make room for the new one.
 	EvictedCheckpoints []int `json:",omitempty"`
 	// OpenDatabases lists the databases' ports that the change opens to anyone, and that could be on 127.0.0.1 instead.
 	OpenDatabases []OpenDatabase `json:",omitempty"`
-	// SetupJobs lists the finished jobs whose work the change may drop. PlanNotes names them too.
+	// SetupJobs lists the finished jobs whose work the change may drop. Findings names them too.
 	SetupJobs []SetupJob `json:",omitempty"`
 }
 

@@ -15,6 +15,8 @@ type Caller struct {
 	IsDockerCommand bool
 	// IsProtected means that the stack is protected.
 	IsProtected bool
+	// TakesQuestions means that the stack is in the mode compose, and no preview. Docker's deploy asks nothing.
+	TakesQuestions bool
 	// Allow lists the values of --allow that the user has given.
 	Allow []string
 }
@@ -25,7 +27,7 @@ func (c Caller) Judge(f shoalapi.PlanFinding) shoalapi.PlanFinding {
 	switch {
 	case !isListed: // a missing row must not let a change pass
 		f.Severity = refusal
-	case f.Remedy.Allow != "" && slices.Contains(c.Allow, f.Remedy.Allow):
+	case c.allows(f.Remedy.Allow), c.allows(widerValues[f.Remedy.Allow]):
 		f.Severity = warning
 	case c.IsProtected:
 		f.Severity = row.protected
@@ -34,5 +36,21 @@ func (c Caller) Judge(f shoalapi.PlanFinding) shoalapi.PlanFinding {
 	default:
 		f.Severity = row.usual
 	}
+
+	switch {
+	case f.Severity != mayAsk:
+	case c.TakesQuestions:
+		f.Severity = question
+	default:
+		f.Severity = warning
+	}
 	return f
 }
+
+// widerValues maps a value of --allow to the one that includes it.
+var widerValues = map[string]string{
+	shoalapi.AllowEmptyValues: shoalapi.AllowInputs,
+	shoalapi.AllowNewPaths:    shoalapi.AllowData,
+}
+
+func (c Caller) allows(value string) bool { return value != "" && slices.Contains(c.Allow, value) }

@@ -30,6 +30,9 @@ const (
 	warning  = shoalapi.SeverityWarning
 	question = shoalapi.SeverityQuestion
 	refusal  = shoalapi.SeverityRefusal
+
+	// mayAsk is a question for a [Caller] that takes questions, and a warning for others.
+	mayAsk shoalapi.Severity = "may ask"
 )
 
 // row has the severity of a finding for each kind of [Caller].
@@ -55,4 +58,58 @@ var table = map[shoalapi.FindingCode]row{
 	KeptVolumes:       {note, note, note},
 	LostRevisions:     {note, note, note},
 	LostCheckpoints:   {note, note, note},
+
+	OtherOrigin:        {mayAsk, mayAsk, refusal},
+	OtherFiles:         {mayAsk, mayAsk, refusal},
+	MissingFiles:       {mayAsk, mayAsk, refusal},
+	OtherValues:        {mayAsk, mayAsk, refusal},
+	EmptiedValues:      {mayAsk, refusal, refusal},
+	OtherData:          {mayAsk, mayAsk, refusal},
+	UnmountedData:      {mayAsk, mayAsk, refusal},
+	ReplacedVolume:     {mayAsk, refusal, refusal},
+	AbandonedFolder:    {mayAsk, mayAsk, refusal},
+	DeletedCheckpoints: {mayAsk, mayAsk, refusal},
+	SharedVolume:       {mayAsk, mayAsk, refusal},
+	SecondWriter:       {mayAsk, refusal, refusal},
+	LeftoverWriter:     {mayAsk, refusal, refusal},
+	ResumedSharing:     {warning, warning, warning}, // a backup script must be able to start a site again
+	ChangedSecret:      {mayAsk, mayAsk, refusal},
+	ChangedPassword:    {warning, warning, warning}, // pipelines rotate passwords, and rely on the exit code
+	PossibleLockout:    {mayAsk, mayAsk, refusal},
+	Lockout:            {mayAsk, refusal, refusal},
+	LostRoute:          {mayAsk, mayAsk, refusal},
+	SharedRoute:        {mayAsk, mayAsk, refusal},
+	WiderAccess:        {mayAsk, mayAsk, refusal},
+	LeftMaintenance:    {warning, warning, warning}, // a stack cannot be put into maintenance before it has a route
+	EscapedPolicy:      {mayAsk, mayAsk, refusal},
+	HarmsProtected:     {refusal, refusal, refusal},
+	NewRules:           {refusal, refusal, refusal}, // the user may have changed nothing, and would not look
+	LaterWrites:        {mayAsk, mayAsk, refusal},
+	UntestedData:       {question, question, question}, // a rollback is how a user recovers from a failure
+	OperatorInput:      {refusal, refusal, refusal},
+	LeftoverPort:       {refusal, refusal, refusal},
+
+	ServiceSetting:    {warning, warning, warning},
+	StoredWarning:     {warning, warning, warning},
+	LargeRevision:     {warning, warning, warning},
+	ImageLookup:       {warning, warning, warning},
+	RejectedImage:     {warning, warning, warning},
+	ImageVolume:       {warning, warning, warning},
+	NetworkSetting:    {warning, warning, warning},
+	AddedEgress:       {note, note, note},
+	KeptClosed:        {warning, warning, warning},
+	OpenInterval:      {warning, warning, warning},
+	FailedRevision:    {warning, warning, warning},
+	RepeatedMigration: {warning, warning, warning},
+	LastingMigration:  {warning, warning, warning},
+	PostponedJob:      {note, note, note},
+	SetupJob:          {note, note, note},
+	Checkpoint:        {note, note, note},
+	UndoneChanges:     {note, note, note},
+	PartialRollback:   {warning, warning, warning},
+	StoredVariables:   {warning, warning, warning},
+	PreviewSetting:    {warning, warning, warning},
+	SleepSetting:      {warning, warning, warning},
+	InMaintenance:     {warning, warning, warning},
+	UncheckedPages:    {note, note, note},
 }

@@ -5,6 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 )
 
 // findDeletedCheckpoints finds the volumes whose checkpoints a change deletes.
@@ -12,6 +13,7 @@ func findDeletedCheckpoints(before, after *Inventory) (found []Loss) {
 	for _, volume := range before.checkpointed {
 		if after.deletesCheckpoints(volume) && !before.deletesCheckpoints(volume) {
 			found = append(found, Loss{
+				Code:   check.DeletedCheckpoints,
 				Kind:   shoalapi.AllowData,
 				Text:   fmt.Sprintf("%s=0 deletes the checkpoints of volume %s", cluster.LabelCheckpoint, volume),
 				Advice: "remove the label instead, and they stay until they expire",

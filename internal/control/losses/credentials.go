@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/passwords"
 )
 
@@ -53,6 +54,7 @@ func compareSecrets(old, s *service) (found []Loss) {
 		had := old.secrets[target]
 		if gets, ok := s.secrets[target]; ok && !bytes.Equal(had.value, gets.value) {
 			found = append(found, Loss{
+				Code: check.ChangedSecret,
 				Kind: shoalapi.AllowSecrets,
 				Text: fmt.Sprintf("%s gets another value for secret %s, but its data may need the old one",
 					s.name, had.name),
@@ -79,13 +81,17 @@ func comparePasswords(old, s *service, stored []cluster.Variable) (found []Loss)
 			return passwords.IsName(v.Name) && (had[name] == v.Value || has[name] == v.Value)
 		}
 		isStored := slices.ContainsFunc(stored, isPassword)
+		code := check.ChangedPassword
+		if isStored {
+			code = check.ChangedSecret
+		}
+
 		if isStored || passwords.IsName(name) {
 			found = append(found, Loss{
+				Code:   code,
 				Kind:   shoalapi.AllowSecrets,
 				Text:   fmt.Sprintf("%s gets another value for %s, but its data may need the old one", s.name, name),
 				Advice: "keep the deployed value, or first change the password in the program itself",
-				// Pipelines rotate their own passwords through protected stacks, and rely on the exit code.
-				OnlyWarns: !isStored,
 			})
 		}
 	}
@@ -94,13 +100,18 @@ func comparePasswords(old, s *service, stored []cluster.Variable) (found []Loss)
 
 // Lockout returns the loss of a password that data may need, because a new one is generated in its place.
 func Lockout(l passwords.Lockout) Loss {
+	code := check.PossibleLockout
+	if l.IsCertain {
+		code = check.Lockout
+	}
+
 	return Loss{
+		Code: code,
 		Kind: shoalapi.AllowSecrets,
 		Text: fmt.Sprintf("%s gets a newly generated value for secret %s, but volume %s exists already, "+
 			"and its data may need an earlier one", l.Service, l.Secret, l.Volume),
 		Advice: "put the earlier value into the secret's file, or set the new password in the program afterwards. " +
 			"If only a lost swarm had the value, restore that swarm instead (shoal docs disaster)",
-		IsSevere: l.IsCertain,
 	}
 }
 

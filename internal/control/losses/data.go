@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/template"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/doors"
 )
 
@@ -80,7 +81,7 @@ func comparePath(old *service, target string, before, after *Inventory) (_ Loss,
 	}
 
 	stays := fmt.Sprintf("the data that %s has at %s stays in %s, and ", old.name, target, had)
-	loss := Loss{Kind: shoalapi.AllowData, Advice: "mount the old data there"}
+	loss := Loss{Code: check.OtherData, Kind: shoalapi.AllowData, Advice: "mount the old data there"}
 	for _, s := range successors {
 		gets, isMounted := s.data[target]
 
@@ -100,12 +101,16 @@ func comparePath(old *service, target string, before, after *Inventory) (_ Loss,
 
 		isCertain := s == same || doors.RunsSameProgram(old.spec, s.spec)
 		if isImplicit && isCertain && had.isWrittenVolume() && gets.isWrittenVolume() {
-			loss.Kind, loss.IsSevere = shoalapi.AllowNewPaths, true
+			loss.Code, loss.Kind = check.ReplacedVolume, shoalapi.AllowNewPaths
 		}
 		return loss, true
 	}
 
-	loss.IsUnmounted = true
+	if after.mayLackMounts {
+		return Loss{}, false
+	}
+
+	loss.Code = check.UnmountedData
 	if same != nil {
 		loss.Text = stays + "that path is no longer mounted"
 		return loss, !same.isLeftover
@@ -173,10 +178,10 @@ func findLeftoverWriter(s *service, target string, after *Inventory) []Loss {
 		isIdleTool := s.isStopped() && !doors.MayRunSameProgram(s.spec, left.spec)
 		if left.isLeftover && !left.isStopped() && !isIdleTool && left.writesAt(target, l) {
 			return []Loss{{
+				Code: check.LeftoverWriter,
 				Text: fmt.Sprintf("the new service %s would write to %s beside %s, which is not part of this deploy",
 					s.name, l, left.name),
-				Advice:   "if it replaces that one, add --prune; otherwise deploy both",
-				IsSevere: true,
+				Advice: "if it replaces that one, add --prune; otherwise deploy both",
 			}}
 		}
 	}
@@ -197,12 +202,16 @@ func findNeighborWriters(s *service, target string, neighbors ...*service) (foun
 			continue
 		}
 
+		code := check.SharedVolume
+		if isCopy && l.volume != "" {
+			code = check.SecondWriter
+		}
+
 		found = append(found, Loss{
-			Kind:           shoalapi.AllowData,
-			Text:           fmt.Sprintf("%s would write to %s beside %s, %s", s.name, l, n.name, shoalapi.SecondWriterRisk),
-			Advice:         "if both are one project, name its stack with -p; otherwise give this one its own data",
-			IsSevere:       isCopy && l.volume != "",
-			HarmsProtected: n.isProtected,
+			Code:   chooseCode(code, n.isProtected),
+			Kind:   shoalapi.AllowData,
+			Text:   fmt.Sprintf("%s would write to %s beside %s, %s", s.name, l, n.name, shoalapi.SecondWriterRisk),
+			Advice: "if both are one project, name its stack with -p; otherwise give this one its own data",
 		})
 	}
 	return found
@@ -210,7 +219,7 @@ func findNeighborWriters(s *service, target string, neighbors ...*service) (foun
 
 // CompareStart finds the data that a stopped service, when it starts with spec, would write to beside a running copy of
 // its program. hasTakenOver means that the copy was created after the stop. Otherwise the two have shared the data
-// before, and the loss only warns: a script that stops a site for a backup must be able to start it again.
+// before, which the code of the loss says.
 func CompareStart(stopped, spec *swarm.ServiceSpec, n Neighbor, hasTakenOver bool) (found []Loss) {
 	if cluster.IsStopped(n.Spec) || !doors.MayRunSameProgram(spec, n.Spec) {
 		return nil
@@ -232,7 +241,10 @@ func CompareStart(stopped, spec *swarm.ServiceSpec, n Neighbor, hasTakenOver boo
 		}
 
 		for _, loss := range findNeighborWriters(s, target, other) {
-			loss.Advice, loss.OnlyWarns = "first stop the other service, or give this one its own data", !hasTakenOver
+			loss.Advice = "first stop the other service, or give this one its own data"
+			if !hasTakenOver {
+				loss.Code = check.ResumedSharing
+			}
 			found = append(found, loss)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -42,12 +43,17 @@ func findAbandonedFolders(before, after *Inventory) (found []Loss) {
 			continue
 		}
 
+		code := check.AbandonedFolder
+		if isKnown {
+			code = check.ReplacedVolume
+		}
+
 		stays, next := text.ListSome(sortedSet(left), maxNames), text.ListSome(sortedSet(gets), maxNames)
 		found = append(found, Loss{
-			Kind:     shoalapi.AllowNewPaths,
-			Text:     fmt.Sprintf("the data of earlier ./ paths stays in %s, and %s gets %s", stays, s.name, next),
-			Advice:   "keep the old path",
-			IsSevere: isKnown,
+			Code:   code,
+			Kind:   shoalapi.AllowNewPaths,
+			Text:   fmt.Sprintf("the data of earlier ./ paths stays in %s, and %s gets %s", stays, s.name, next),
+			Advice: "keep the old path",
 		})
 	}
 	return found

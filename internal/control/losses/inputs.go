@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -18,6 +19,7 @@ func compareOrigins(before, after *cluster.Inputs) []Loss {
 	}
 
 	return []Loss{{
+		Code: check.OtherOrigin,
 		Kind: shoalapi.AllowOrigin,
 		Text: fmt.Sprintf("the stack was deployed from %s, and would be replaced by the project in %s",
 			before.Origin.Describe(), after.Origin.Describe()),
@@ -29,6 +31,7 @@ func compareOrigins(before, after *cluster.Inputs) []Loss {
 // Typically the user has forgotten -f, and is about to deploy the file for development.
 func OmittedFiles(paths []string) []Loss {
 	return appendForNames(nil, paths, Loss{
+		Code:   check.OtherFiles,
 		Kind:   shoalapi.AllowOrigin,
 		Text:   "unlike the last deploy, this one does not read ",
 		Advice: "name the same Compose files as last time",
@@ -39,6 +42,7 @@ func OmittedFiles(paths []string) []Loss {
 // by naming its files. They typically hold the settings for development.
 func AddedFiles(paths []string) []Loss {
 	return appendForNames(nil, paths, Loss{
+		Code:   check.OtherFiles,
 		Kind:   shoalapi.AllowOrigin,
 		Text:   "unlike the last deploy, this one also reads ",
 		Advice: "name the files that you mean with -f",
@@ -48,6 +52,7 @@ func AddedFiles(paths []string) []Loss {
 // MissingFiles returns the loss of a deploy whose clone lacks these deployed files because Git ignores them.
 func MissingFiles(paths []string) []Loss {
 	return appendForNames(nil, paths, Loss{
+		Code:   check.MissingFiles,
 		Kind:   shoalapi.AllowInputs,
 		Text:   "the services lose deployed files that Git ignores and this clone lacks: ",
 		Advice: "get them from the clone of the last deploy, or copy them out of a running container",
@@ -71,6 +76,7 @@ func compareInputs(before, after *Inventory) (found []Loss) {
 		}
 	}
 	return appendForNames(found, overridden, Loss{
+		Code:   check.OtherValues,
 		Kind:   shoalapi.AllowInputs,
 		Text:   "the shell or --env-file overrides what the swarm stores for ",
 		Advice: "unset the local value, or store it with 'shoal env set'",
@@ -97,6 +103,7 @@ func findLocalAdditions(before, after *Inventory) (found []Loss) {
 			return isStored || slices.Contains(had[file], name)
 		})
 		found = appendForNames(found, added, Loss{
+			Code:   check.OtherValues,
 			Kind:   shoalapi.AllowInputs,
 			Text:   "the swarm stores " + file + ", and your copy of that file adds ",
 			Advice: "move your copy away, or store each value that belongs here with 'shoal env set'",
@@ -160,18 +167,19 @@ func findUnsetVariables(before, after *cluster.Inputs) (found []Loss) {
 
 	const setAgain = "set the value again, or store it with 'shoal env set'"
 	found = appendForNames(found, ofMissingFile, Loss{
-		Kind:     shoalapi.AllowEmptyValues,
-		Text:     missingFile + " is missing, from which the last deploy took ",
-		Advice:   "restore the file, or store it in the swarm with 'shoal env import'",
-		IsSevere: true,
+		Code:   check.EmptiedValues,
+		Kind:   shoalapi.AllowEmptyValues,
+		Text:   missingFile + " is missing, from which the last deploy took ",
+		Advice: "restore the file, or store it in the swarm with 'shoal env import'",
 	})
 	found = appendForNames(found, emptied, Loss{
-		Kind:     shoalapi.AllowEmptyValues,
-		Text:     "unlike the last deploy, this one has no value for ",
-		Advice:   setAgain,
-		IsSevere: true,
+		Code:   check.EmptiedValues,
+		Kind:   shoalapi.AllowEmptyValues,
+		Text:   "unlike the last deploy, this one has no value for ",
+		Advice: setAgain,
 	})
 	return appendForNames(found, defaulted, Loss{
+		Code:   check.OtherValues,
 		Kind:   shoalapi.AllowInputs,
 		Text:   "the Compose file's default replaces the deployed value of ",
 		Advice: setAgain,
@@ -194,6 +202,7 @@ func findFallbackToDotEnv(before, after *cluster.Inputs) []Loss {
 		}
 	}
 	return appendForNames(nil, names, Loss{
+		Code: check.OtherValues,
 		Kind: shoalapi.AllowInputs,
 		Text: "unlike the last deploy, this one does not read " + text.ListSome(omitted, maxNames) +
 			", and takes from .env the values of ",
@@ -248,6 +257,7 @@ func compareServiceEnvFiles(before, after *Inventory) (found []Loss) {
 			return !dropped[name] || slices.Contains(after.inputs.EnvFiles[i].Names, name)
 		})
 		found = appendForNames(found, gone, Loss{
+			Code:   check.OtherValues,
 			Kind:   shoalapi.AllowInputs,
 			Text:   "the env file " + old.Path + " no longer sets ",
 			Advice: "get the current file, or store it in the swarm with 'shoal env import'",
@@ -268,10 +278,10 @@ func findEmptiedValues(before, after *Inventory) (found []Loss) {
 		had, has := old.environment(), s.environment()
 		emptied := slices.DeleteFunc(sortedKeys(has), func(name string) bool { return has[name] != "" || had[name] == "" })
 		found = appendForNames(found, emptied, Loss{
-			Kind:     shoalapi.AllowEmptyValues,
-			Text:     s.name + " loses the value of ",
-			Advice:   "set what the file refers to",
-			IsSevere: true,
+			Code:   check.EmptiedValues,
+			Kind:   shoalapi.AllowEmptyValues,
+			Text:   s.name + " loses the value of ",
+			Advice: "set what the file refers to",
 		})
 	}
 	return found

@@ -1,10 +1,10 @@
 // Package losses finds what a change takes away from a stack. It is pure.
 //
 // [Derive] says what a stack has: its data, routes, inputs, secrets, restrictions and origin. [Compare] lists what one
-// such result has and the next one lacks. [Rules.Judge] decides whether a loss is a warning, a question or a refusal.
+// such result has and the next one lacks. Each loss has a code, which package check judges.
 //
-// Package stacks applies them to deploys and rollbacks, package control to single requests that concern a protected
-// stack, and automatic rollbacks to the restrictions that they must keep ([KeepRestrictions]). See ADR 88.
+// Package stacks applies them to deploys and rollbacks, package control to requests for a single service or secret,
+// and automatic rollbacks to the restrictions that they must keep ([KeepRestrictions]). See ADR 88.
 package losses
 
 import (
@@ -17,6 +17,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/doors"
 )
 
@@ -38,6 +40,8 @@ type Stack struct {
 	Former []cluster.FormerService
 	// Inputs is nil if they are unknown.
 	Inputs *cluster.Inputs
+	// MayLackMounts means that its specs have placeholders for some mounts. It matters only after a change.
+	MayLackMounts bool
 	// IsFromGit means that its env files are those of a commit, and not of somebody's folder.
 	IsFromGit bool
 	// Secrets holds the values of its services' secrets by ID. A secret that is absent is not compared.
@@ -84,6 +88,7 @@ type Inventory struct {
 	former          []cluster.FormerService
 	formerNeighbors []FormerNeighbor
 	isInMaintenance bool
+	mayLackMounts   bool
 }
 
 // service is one service's part of an [Inventory].
@@ -100,26 +105,37 @@ type service struct {
 
 // Loss is something that a change takes away.
 type Loss struct {
+	Code shoalapi.FindingCode
 	// Kind is the value of --allow that passes it, or "" if none does.
 	Kind         string
 	Text, Advice string
-	// IsSevere means that it is refused even if no stack is protected.
-	IsSevere bool
-	// IsFromNewRules means that it may come from an upgrade of Shoal, and not from the user, so it is always refused.
-	IsFromNewRules bool
-	// OnlyWarns means that it is never refused, not even by a protected stack.
-	OnlyWarns bool
-	// HarmsProtected means that another stack suffers it, and that one is protected.
-	HarmsProtected bool
-	// IsUnmounted means that a path gets no data at all.
-	IsUnmounted bool
+}
+
+// Judge returns the losses as findings, with their severities for a caller.
+func Judge(caller check.Caller, found []Loss) (judged []shoalapi.PlanFinding) {
+	for _, l := range found {
+		remedy := shoalapi.Remedy{Text: l.Advice, Allow: l.Kind}
+		if l.Code == check.LeftoverWriter {
+			remedy.Action = shoalapi.ActionPrune
+		}
+		judged = append(judged, caller.Judge(shoalapi.PlanFinding{Code: l.Code, Text: l.Text, Remedy: remedy}))
+	}
+	return judged
+}
+
+// chooseCode returns the code of a loss that another stack suffers.
+func chooseCode(usual shoalapi.FindingCode, isProtected bool) shoalapi.FindingCode {
+	if isProtected {
+		return check.HarmsProtected
+	}
+	return usual
 }
 
 // Derive returns what a stack has. The result refers to the specs, which must not change while it is in use.
 func Derive(stack Stack) *Inventory {
 	has := &Inventory{inputs: stack.Inputs, stored: stack.Stored, checkpointed: stack.Checkpointed}
 	has.isFromGit, has.dropped, has.rawNeighbors = stack.IsFromGit, stack.Dropped, stack.Neighbors
-	has.volumes, has.former = stack.Volumes, stack.Former
+	has.volumes, has.former, has.mayLackMounts = stack.Volumes, stack.Former, stack.MayLackMounts
 	has.formerNeighbors, has.isInMaintenance = stack.FormerNeighbors, stack.IsInMaintenance
 	has.doors = doors.List(nil, stack.Specs).WithFormer(stack.Former).WithDropped(stack.Dropped)
 	for _, name := range sortedKeys(stack.Specs) {

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 )
 
 // stackOf builds the stack s from services between semicolons. Each is a name, which ends in ? for a leftover, and
@@ -79,14 +80,14 @@ func addSetting(spec *swarm.ServiceSpec, word string) {
 func summarize(before, after Stack) string {
 	var kinds []string
 	for _, loss := range Compare(Derive(before), Derive(after)) {
-		if loss.IsSevere {
-			loss.Kind += "!"
-		}
-		if (Rules{IsProtected: true}).Judge(loss).Verdict == shoalapi.LossWarns {
-			loss.Kind += "?"
-		}
-		if loss.HarmsProtected {
+		isRefused := func(c check.Caller) bool { return Judge(c, []Loss{loss})[0].Severity == shoalapi.SeverityRefusal }
+		switch {
+		case loss.Code == check.HarmsProtected:
 			loss.Kind += "*"
+		case isRefused(check.Caller{}) && !isRefused(check.Caller{IsDockerCommand: true}):
+			loss.Kind += "!"
+		case !isRefused(check.Caller{IsProtected: true}):
+			loss.Kind += "?"
 		}
 		kinds = append(kinds, loss.Kind)
 	}
@@ -241,28 +242,6 @@ func TestCompareInputs(t *testing.T) {
 		before.Inputs, after.Inputs = c.before, c.after
 		if got := summarize(before, after); got != c.want {
 			t.Errorf("%s: got the losses %q, want %q", c.name, got, c.want)
-		}
-	}
-}
-
-func TestJudge(t *testing.T) {
-	plain, severe := Loss{Kind: "data"}, Loss{Kind: "new-paths", IsSevere: true}
-	for _, c := range []struct {
-		rules Rules
-		loss  Loss
-		want  shoalapi.LossVerdict
-	}{
-		{Rules{}, severe, shoalapi.LossWarns},
-		{Rules{RefusesSevere: true}, plain, shoalapi.LossWarns},
-		{Rules{RefusesSevere: true, Asks: true}, plain, shoalapi.LossAsks},
-		{Rules{RefusesSevere: true, Asks: true}, severe, shoalapi.LossRefused},
-		{Rules{}, Loss{HarmsProtected: true}, shoalapi.LossRefused},
-		{Rules{IsProtected: true, Allow: []string{"new-paths"}}, plain, shoalapi.LossRefused},
-		{Rules{IsProtected: true, Asks: true, Allow: []string{"data"}}, severe, shoalapi.LossWarns},
-		{Rules{IsProtected: true, Allow: shoalapi.LossKinds}, Loss{}, shoalapi.LossRefused},
-	} {
-		if got := c.rules.Judge(c.loss).Verdict; got != c.want {
-			t.Errorf("%+v with %+v: got %s, want %s", c.loss, c.rules, got, c.want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/doors"
 )
 
@@ -59,9 +60,9 @@ func findMovedHosts(before, after *Inventory) (found []Loss) {
 		lost := doors.ListLost(n.Services, unserved)
 		openings := doors.FindTakenOver(lost, after.doors, unserved)
 		found = append(found, describeOpenings(openings, func(o doors.Opening) (Loss, string) {
-			check := strings.ReplaceAll(o.Check.String(), "%", "%%")
+			guard := strings.ReplaceAll(o.Check.String(), "%", "%%")
 			return Loss{
-				Text:   "visitors whom the " + check + " of " + n.describe(o.Closed.Owner) + " kept out could reach %s",
+				Text:   "visitors whom the " + guard + " of " + n.describe(o.Closed.Owner) + " kept out could reach %s",
 				Advice: "give " + o.Door.Owner + " the same restriction",
 			}, o.Door.Address
 		})...)
@@ -79,13 +80,12 @@ func findMovedHosts(before, after *Inventory) (found []Loss) {
 		return found
 	}
 
-	// It only warns, since a stack cannot be put into maintenance before it has a route.
 	for _, name := range sortedKeys(left) {
 		found = appendForNames(found, sortedSet(left[name]), Loss{
-			Kind:      shoalapi.AllowRestrictions,
-			Text:      "the maintenance of " + name + " does not apply to this stack, so visitors could reach ",
-			Advice:    "deploy the route when the maintenance is over",
-			OnlyWarns: true,
+			Code:   check.LeftMaintenance,
+			Kind:   shoalapi.AllowRestrictions,
+			Text:   "the maintenance of " + name + " does not apply to this stack, so visitors could reach ",
+			Advice: "deploy the route when the maintenance is over",
 		})
 	}
 	return found

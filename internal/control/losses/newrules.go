@@ -5,6 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 )
 
 // getsNewRules reports whether s is the first version of old whose files are read by today's rules. s may be nil.
@@ -12,8 +13,8 @@ func getsNewRules(old, s *service) bool {
 	return s != nil && cluster.HasEarlierRules(old.spec.Labels) && !cluster.HasEarlierRules(s.spec.Labels)
 }
 
-// markNewRules sets [Loss.IsFromNewRules] on the losses of a service that [getsNewRules]. Its user may have changed
-// nothing, and so would not look for another volume or password.
+// markNewRules gives the code [check.NewRules] to the losses of a service that [getsNewRules]. Its user may have
+// changed nothing, and so would not look for another volume or password.
 func markNewRules(old, s *service, found ...Loss) []Loss {
 	if !getsNewRules(old, s) {
 		return found
@@ -21,7 +22,7 @@ func markNewRules(old, s *service, found ...Loss) []Loss {
 
 	for i := range found {
 		found[i].Text += " (this version may read its files differently than the one that has deployed it)"
-		found[i].IsFromNewRules, found[i].OnlyWarns = true, false
+		found[i].Code = check.NewRules
 	}
 	return found
 }
@@ -39,11 +40,11 @@ func findAddedUnderNewRules(before, after *Inventory) (found []Loss) {
 	for _, s := range after.services {
 		if isAdded(s) && hasNewRules(s) {
 			found = append(found, Loss{
+				Code: check.NewRules,
 				Kind: shoalapi.AllowData,
 				Text: s.name + " may get other volumes and secrets than the rest of its stack, " +
 					"which version 0.4 or earlier has deployed",
-				Advice:         "deploy the whole stack first",
-				IsFromNewRules: true,
+				Advice: "deploy the whole stack first",
 			})
 		}
 	}

@@ -1,6 +1,7 @@
 package losses
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -88,6 +90,7 @@ func compareDoors(before, after *Inventory) []Loss {
 	openings := doors.FindOpeningsAmong(before.doors, after.doors, after.listNeighborSpecs)
 	found := describeOpenings(openings, describeOpening)
 	return appendForNames(found, sortedSet(doors.FindUnhidden(before.doors, after.doors)), Loss{
+		Code:   check.WiderAccess,
 		Kind:   shoalapi.AllowRestrictions,
 		Text:   "without the label shoal.edge=false, the edge's visitors could reach ",
 		Advice: "keep that label",
@@ -122,10 +125,10 @@ func compareNeighborsDoors(before, after *Inventory, isRemoval bool) []Loss {
 	for _, d := range borrowers.Blocked {
 		n := neighbors[d.Owner]
 		loss := Loss{
-			Kind:           shoalapi.AllowRoutes,
-			Text:           n.describe() + " would get two definitions of a middleware, and respond with 503",
-			Advice:         "give this stack's middleware another name, or the same settings",
-			HarmsProtected: n.IsProtected,
+			Code:   chooseCode(check.SharedRoute, n.IsProtected),
+			Kind:   shoalapi.AllowRoutes,
+			Text:   n.describe() + " would get two definitions of a middleware, and respond with 503",
+			Advice: "give this stack's middleware another name, or the same settings",
 		}
 		if !slices.Contains(found, loss) {
 			found = append(found, loss)
@@ -140,11 +143,11 @@ func compareNeighborsDoors(before, after *Inventory, isRemoval bool) []Loss {
 			return loss, subject
 		}
 
-		n, check := neighbors[o.Closed.Owner], strings.ReplaceAll(o.Check.String(), "%", "%%")
+		n, guard := neighbors[o.Closed.Owner], strings.ReplaceAll(o.Check.String(), "%", "%%")
 		loss := Loss{
-			Text:           "visitors whom the " + check + " of " + n.describe() + " keeps out could reach %s",
-			Advice:         "give " + o.Door.Owner + " the same restriction",
-			HarmsProtected: n.IsProtected,
+			Code:   chooseCode(check.WiderAccess, n.IsProtected),
+			Text:   "visitors whom the " + guard + " of " + n.describe() + " keeps out could reach %s",
+			Advice: "give " + o.Door.Owner + " the same restriction",
 		}
 		if o.Door.Port != nil {
 			loss.Advice = "remove the port, or bind it to 127.0.0.1"
@@ -171,11 +174,11 @@ func CompareTraefikConfigs(services []Neighbor, before, after map[string]*httpro
 
 // describeBorrowersOpening is [describeOpening] for a route of another stack that relies on this stack's check.
 func describeBorrowersOpening(o doors.Opening, n Neighbor) (loss Loss, subject string) {
-	check := strings.ReplaceAll(o.Check.String(), "%", "%%")
+	guard := strings.ReplaceAll(o.Check.String(), "%", "%%")
 	loss = Loss{
-		Text:           "visitors whom the " + check + " keeps out could reach %s",
-		Advice:         "keep that middleware as it is, or give the other stack a middleware of its own",
-		HarmsProtected: n.IsProtected,
+		Code:   chooseCode(check.WiderAccess, n.IsProtected),
+		Text:   "visitors whom the " + guard + " keeps out could reach %s",
+		Advice: "keep that middleware as it is, or give the other stack a middleware of its own",
 	}
 	if n.IsHidden {
 		return loss, n.describe()
@@ -188,6 +191,7 @@ func describeBorrowersOpening(o doors.Opening, n Neighbor) (loss Loss, subject s
 // findMovesToHostNetwork returns a loss for each service that leaves its checks behind in that way.
 func findMovesToHostNetwork(before, after *Inventory) []Loss {
 	return appendForNames(nil, doors.FindMovesToHostNetwork(before.doors, after.doors), Loss{
+		Code:   check.WiderAccess,
 		Kind:   shoalapi.AllowRestrictions,
 		Text:   "on the host's network no bind address, IP allowlist or login applies, so anybody could reach ",
 		Advice: "remove network_mode: host, or have the program itself listen only on 127.0.0.1",
@@ -210,6 +214,7 @@ func FindReopened(deployed, live, next map[string]swarm.ServiceSpec) []Loss {
 	}
 
 	return appendForNames(nil, sortedSet(reopened), Loss{
+		Code:   check.WiderAccess,
 		Kind:   shoalapi.AllowRestrictions,
 		Text:   "what was closed by hand would open again, and clients could reach ",
 		Advice: "remove that port or route from the Compose file",
@@ -229,7 +234,7 @@ func describeOpenings(openings []doors.Opening, describe func(doors.Opening) (Lo
 
 	for _, loss := range order {
 		loss.Text = fmt.Sprintf(loss.Text, text.ListSome(sortedSet(subjects[loss]), maxNames))
-		loss.Kind = shoalapi.AllowRestrictions
+		loss.Code, loss.Kind = cmp.Or(loss.Code, check.WiderAccess), shoalapi.AllowRestrictions
 		found = append(found, loss)
 	}
 	return found
@@ -242,11 +247,11 @@ func describeOpening(o doors.Opening) (loss Loss, subject string) {
 		return Loss{Text: r.Risk, Advice: "keep the label " + r.Keep}
 	}
 
-	d, check := o.Door, strings.ReplaceAll(o.Check.String(), "%", "%%")
+	d, guard := o.Door, strings.ReplaceAll(o.Check.String(), "%", "%%")
 	switch {
 	case d.Port != nil && o.Closed.Port == nil:
 		return Loss{
-			Text:   "clients whom the " + check + " keeps out could reach " + d.Owner + " on port %s",
+			Text:   "clients whom the " + guard + " keeps out could reach " + d.Owner + " on port %s",
 			Advice: "remove the port, or bind it to 127.0.0.1",
 		}, fmt.Sprint(d.PortNumber())
 	case d.Port == nil && o.Closed.Port != nil:
@@ -274,7 +279,7 @@ func describeOpening(o doors.Opening) (loss Loss, subject string) {
 		return loss, d.Address
 	}
 
-	loss = Loss{Text: "visitors whom the " + check + " keeps out could reach %s"}
+	loss = Loss{Text: "visitors whom the " + guard + " keeps out could reach %s"}
 	loss.Advice = "keep that middleware as it is"
 	switch {
 	case o.IsSideEntrance && o.Door.RewritesPath():
@@ -299,6 +304,7 @@ func compareEgress(before, after *Inventory) (found []Loss) {
 
 			r := restrictionOf(cluster.LabelEgress)
 			found = append(found, Loss{
+				Code:   check.WiderAccess,
 				Kind:   shoalapi.AllowRestrictions,
 				Text:   fmt.Sprintf(r.Risk, s.name),
 				Advice: "keep the label " + r.Keep,

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/doors"
 )
 
@@ -43,6 +44,7 @@ func compareRoutes(before, after *Inventory) (found []Loss) {
 		}
 
 		found = appendForNames(found, sortedSet(lost), Loss{
+			Code:   check.LostRoute,
 			Kind:   shoalapi.AllowRoutes,
 			Text:   s.name + " would no longer serve ",
 			Advice: "keep the route in the service's deploy.labels",
@@ -66,6 +68,7 @@ func findSharedRoutes(before, after *Inventory) (found []Loss) {
 		for _, left := range after.services {
 			if left.isLeftover {
 				found = appendForNames(found, listCommonAddresses(added, left), Loss{
+					Code:   check.SharedRoute,
 					Kind:   shoalapi.AllowRoutes,
 					Text:   s.name + " and " + left.name + ", which is not part of this deploy, would share the route ",
 					Advice: "if it replaces that one, add --prune",
@@ -74,10 +77,10 @@ func findSharedRoutes(before, after *Inventory) (found []Loss) {
 		}
 		for _, n := range after.neighbors() {
 			found = appendForNames(found, listCommonAddresses(added, n), Loss{
-				Kind:           shoalapi.AllowRoutes,
-				Text:           s.name + " and " + n.name + " would share the route ",
-				Advice:         "if both are one project, name its stack with -p; otherwise use another host name",
-				HarmsProtected: n.isProtected,
+				Code:   chooseCode(check.SharedRoute, n.isProtected),
+				Kind:   shoalapi.AllowRoutes,
+				Text:   s.name + " and " + n.name + " would share the route ",
+				Advice: "if both are one project, name its stack with -p; otherwise use another host name",
 			})
 		}
 	}

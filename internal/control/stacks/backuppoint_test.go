@@ -241,7 +241,7 @@ func TestRestoredSecretHasTheValueOfTheBackup(t *testing.T) {
 		r.saveVolume("s_data")
 		rotateTo("after")
 
-		r.wantMention(r.restoreUntil(time.Time{}).Losses, "secret s_key has changed")
+		r.wantMention(lossesOf(r.restoreUntil(time.Time{}).Findings), "secret s_key has changed")
 		id := r.task("s_web").Spec.ContainerSpec.Secrets[0].SecretID
 		r.wantMention(string(plantest.Get[*cluster.SecretData](r.Swarm, id).Data), "before")
 	})

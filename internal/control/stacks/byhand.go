@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/policy"
@@ -255,10 +256,10 @@ func (s *submission) noteKept(known byhand.Service, own, merged *swarm.ServiceSp
 		s.restoreNotes = append(s.restoreNotes, note+".")
 	case s.cause.IsDeploy():
 		// The new value is stored all the same, so repeating the command would find nothing to change.
-		s.warn("%s keeps its later %s: to undo that, deploy the stack with --allow %s",
+		s.report(check.KeptClosed, "%s keeps its later %s: to undo that, deploy the stack with --allow %s",
 			own.Name, text.List(restrictions), shoalapi.AllowRestrictions)
 	default:
-		s.warn("%s", note)
+		s.report(check.KeptClosed, "%s", note)
 	}
 }
 
@@ -277,8 +278,9 @@ func (s *submission) warnOfRevertedImages(snap *store.Snapshot, h *handChanges, 
 		}
 
 		if !dataverdict.MayUpgradeData(nil, "", known.Deployed, withEqualVersions(snap, &spec, known.Deployed)) {
-			s.warn("%s returns to its earlier code, but a failed revision may have upgraded its data: "+
-				"to take the data back too, see 'shoal docs undo-a-release'", name)
+			s.report(check.FailedRevision,
+				"%s returns to its earlier code, but a failed revision may have upgraded its data: "+
+					"to take the data back too, see 'shoal docs undo-a-release'", name)
 		}
 	}
 }

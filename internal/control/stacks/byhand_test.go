@@ -202,7 +202,7 @@ func TestVariableCannotWidenARestrictionUnlessAllowed(t *testing.T) {
 		r.submit(part("web", 1, serving(80), from("10.0.0.0/8")))
 		r.editByHand("s_web", from("10.1.0.0/16"))
 		out := r.changeVariable(part("web", 1, serving(80), from("192.0.2.0/24")))
-		r.wantMention(out.Warnings, "--allow restrictions")
+		r.wantMention(warningsOf(out.Findings), "--allow restrictions")
 		wantList("10.1.0.0/16")
 
 		allowed := r.rereading(part("web", 1, serving(80), from("198.51.100.0/24")))
@@ -387,7 +387,7 @@ func TestLeftoversOfAFailedRevisionAreNoChangesByHand(t *testing.T) {
 		r.wantPending("web:image")
 
 		out := r.changeVariable(part("db", 1, mounting("s_data")), part("web", 1, labeled("v", "2")))
-		r.wantMention(out.Warnings, "s_db keeps the code of a failed revision")
+		r.wantMention(warningsOf(out.Findings), "s_db keeps the code of a failed revision")
 		r.want("s_db.1=2 s_web.1=2")
 	})
 }
@@ -401,9 +401,10 @@ func TestDeployOfTheOldImageWarnsOfUpgradedData(t *testing.T) {
 			r.passWithoutScans()
 
 			out := r.submit(part("db", version, mounting("s_data")), part("web", 1))
-			hasWarned := strings.Contains(strings.Join(out.Warnings, "\n"), "s_db returns to its earlier code")
+			hasWarned := strings.Contains(strings.Join(warningsOf(out.Findings), "\n"),
+				"s_db returns to its earlier code")
 			if hasWarned != (name == "reverted") {
-				r.Errorf("got the warnings %q, want one about the data only for the earlier image", out.Warnings)
+				r.Errorf("got the warnings %q, want one about the data only for the earlier image", out.Findings)
 			}
 		})
 	}

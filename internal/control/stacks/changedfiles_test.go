@@ -74,11 +74,12 @@ func TestAProgramInAConfigStaysOnItsData(t *testing.T) {
 
 		for i := range 2 {
 			out := r.changeVariable(withConfig("/app.py", "", withVariable(fmt.Sprint("V=", i))).Services...)
-			r.wantMention(out.Warnings, "s_web keeps the code of a failed revision")
+			r.wantMention(warningsOf(out.Findings), "s_web keeps the code of a failed revision")
 			r.awaitLive()
 			r.wantConfigOfWeb("new")
 		}
 
-		r.wantMention(r.submitAll(withConfig("/app.py", "old")).Warnings, "s_web returns to its earlier code")
+		r.wantMention(warningsOf(r.submitAll(withConfig("/app.py", "old")).Findings),
+			"s_web returns to its earlier code")
 	})
 }

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
@@ -175,7 +176,7 @@ func (s *submission) planCheckpoint(
 
 	// A revision may still turn out to have served when this one replaces it, so the stage decides.
 	if !hasNeverServed {
-		s.out.PlanNotes = append(s.out.PlanNotes, p.describe()...)
+		s.reportEach(check.Checkpoint, p.describe())
 	}
 
 	slices.Sort(s.out.EvictedCheckpoints)
@@ -321,7 +322,7 @@ func (s *submission) noteIgnoredLabels(snap *store.Snapshot, specs rollout.Specs
 		}
 	}
 	if len(names) > 0 {
-		s.note("%s", describeSkipped(text.ListSome(names, 3)+": "+whyRollback))
+		s.report(check.Checkpoint, "%s", describeSkipped(text.ListSome(names, 3)+": "+whyRollback))
 	}
 }
 

@@ -182,7 +182,7 @@ func TestChangedVariableTakesACheckpointButNeverRequiresIt(t *testing.T) {
 		r.answerForAll()
 
 		out := r.submit(db, part("web", 1, withVariable("A=1")))
-		r.wantMention(out.PlanNotes, "Takes a checkpoint of s_data if that is cheap, with a pause of up to 2s.")
+		r.wantMention(notesOf(out.Findings), "Takes a checkpoint of s_data if that is cheap, with a pause of up to 2s.")
 		if got := r.volumeNamed("s_data").Checkpoints; len(got) != 1 || !got[0].IsForSettings || !got[0].IsDefault {
 			r.Fatalf("got the checkpoints %+v, want a default one for settings", got)
 		}
@@ -217,7 +217,7 @@ func TestPlanSaysWhichDataGetsACheckpoint(t *testing.T) {
 			withStacks(t, func(r stackRig) {
 				r.submit(part("db", 1, test.data))
 				r.answerForAll()
-				r.wantMention(r.submit(part("db", 2, test.data)).PlanNotes, test.want)
+				r.wantMention(notesOf(r.submit(part("db", 2, test.data)).Findings), test.want)
 			})
 		})
 	}
@@ -307,13 +307,13 @@ func TestPlainRollbackSaysThatTheMigrationStays(t *testing.T) {
 		if err != nil {
 			r.Fatal(err)
 		}
-		if len(out.Losses) != 1 || out.Losses[0].Verdict != shoalapi.LossAsks {
-			r.Errorf("got the losses %+v, want one question", out.Losses)
+		if len(lossesOf(out.Findings)) != 1 || lossesOf(out.Findings)[0].Severity != shoalapi.SeverityQuestion {
+			r.Errorf("got the losses %+v, want one question", lossesOf(out.Findings))
 		}
-		r.wantMention(out.PlanNotes, "This undoes revision 2.")
-		r.wantMention(out.PlanNotes, "without a checkpoint of s_data: a rollback takes none")
-		r.wantMention(out.Warnings, "the migration of revision 2 stays")
-		r.wantMention(out.Warnings, "shoal stack rollback --with-data --to 1 s")
+		r.wantMention(notesOf(out.Findings), "This undoes revision 2.")
+		r.wantMention(notesOf(out.Findings), "without a checkpoint of s_data: a rollback takes none")
+		r.wantMention(warningsOf(out.Findings), "the migration of revision 2 stays")
+		r.wantMention(warningsOf(out.Findings), "shoal stack rollback --with-data --to 1 s")
 	})
 }
 
@@ -334,7 +334,7 @@ func TestPlainRollbackAsksOnlyIfALaterVersionHasHadTheData(t *testing.T) {
 				if err != nil {
 					r.Fatal(err)
 				}
-				r.wantMention(out.Losses, test.want)
+				r.wantMention(lossesOf(out.Findings), test.want)
 			})
 		})
 	}

@@ -268,7 +268,8 @@ func TestADeployNamesThePathThatItNoLongerGuardsForAnotherStack(t *testing.T) {
 
 			sub.Allow = []string{shoalapi.AllowRestrictions}
 			got, err := w.SubmitStack(w.root, "sso", sub)
-			if err != nil || (c.opens && !strings.Contains(fmt.Sprint(got.Losses), "could reach pay.test/admin")) {
+			if err != nil || (c.opens &&
+				!strings.Contains(fmt.Sprint(lossesOf(got.Findings)), "could reach pay.test/admin")) {
 				t.Errorf("with --allow: got %+v and %v, want the path among the losses", got, err)
 			}
 		})

@@ -5,6 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -88,5 +89,5 @@ func (s *submission) repeatMigrations(c *cluster.ServiceChange) {
 	}
 
 	c.Spec.TaskTemplate.ForceUpdate++
-	s.warn("%s runs its migrations, because %s", c.Name, s.whyMigrate)
+	s.report(check.RepeatedMigration, "%s runs its migrations, because %s", c.Name, s.whyMigrate)
 }

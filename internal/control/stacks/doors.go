@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
@@ -100,8 +101,9 @@ func (s *submission) warnOfUnguardedPaths(r *cluster.Rollout, deployed, written 
 				return other.Name == o.Door.Owner && rollout.MayLag(r, written, c, other)
 			}
 			if o.Closed.Owner == c.Name && isNewAndClosed(o.Closed) && slices.ContainsFunc(r.Changes, comesFirst) {
-				s.warn("%s can get its route before %s does, and serves %s without the %s until then: "+
-					"deploy the route of %[2]s first", o.Door.Owner, c.Name, o.Closed.Address, o.Check)
+				s.report(check.OpenInterval,
+					"%s can get its route before %s does, and serves %s without the %s until then: "+
+						"deploy the route of %[2]s first", o.Door.Owner, c.Name, o.Closed.Address, o.Check)
 				break
 			}
 		}
@@ -124,7 +126,8 @@ func (s *submission) warnOfRevocableClosings(snap *store.Snapshot, r *cluster.Ro
 		closed = append(closed, describeDoor(d))
 	}
 	if len(closed) > 0 {
-		s.warn("if this deploy fails, its rollback opens %s to everybody again: to prevent that, deploy the removal alone",
+		s.report(check.OpenInterval,
+			"if this deploy fails, its rollback opens %s to everybody again: to prevent that, deploy the removal alone",
 			text.ListSome(slices.Compact(closed), 3))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 )
@@ -66,6 +67,6 @@ func (s *submission) carryLeftovers(snap *store.Snapshot, h *handChanges, writte
 }
 
 func (s *submission) warnOfKeptCode(service string) {
-	s.warn("%s keeps the code of a failed revision, which may have upgraded its data: "+
+	s.report(check.FailedRevision, "%s keeps the code of a failed revision, which may have upgraded its data: "+
 		"to take code and data back, see 'shoal stack history %s'", service, s.stack)
 }

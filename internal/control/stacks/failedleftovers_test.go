@@ -43,7 +43,7 @@ func TestImageOfAFailedRevisionStaysKnownAfterChangesOfVariables(t *testing.T) {
 
 		for _, variable := range []string{"V=2", "V=3"} {
 			out := r.changeVariable(parts("v:1", variable)...)
-			r.wantMention(out.Warnings, "s_db keeps the code of a failed revision")
+			r.wantMention(warningsOf(out.Findings), "s_db keeps the code of a failed revision")
 			r.wantChanges(out.ChangesByHand, "")
 			r.awaitLive()
 			r.wantPending("")
@@ -53,11 +53,11 @@ func TestImageOfAFailedRevisionStaysKnownAfterChangesOfVariables(t *testing.T) {
 		unchanged := parts("v:1", "V=4")
 		withImage("v:2")(&unchanged[0].Spec)
 		unchanged[0].HasLiveImage = true
-		r.wantMention(r.submit(unchanged...).Warnings, "s_db keeps the code of a failed revision")
+		r.wantMention(warningsOf(r.submit(unchanged...).Findings), "s_db keeps the code of a failed revision")
 		r.want("s_db.1=2 s_web.1=1")
 		r.wantPending("")
 
-		r.wantMention(r.submit(parts("v:1", "V=4")...).Warnings, "s_db returns to its earlier code")
+		r.wantMention(warningsOf(r.submit(parts("v:1", "V=4")...).Findings), "s_db returns to its earlier code")
 	})
 }
 
@@ -98,6 +98,6 @@ func TestImageOfAFailedRevisionStaysKnownAfterARestore(t *testing.T) {
 			}
 		}
 
-		r.wantMention(r.submitAll(cafe(1)).Warnings, "s_db returns to its earlier code")
+		r.wantMention(warningsOf(r.submitAll(cafe(1)).Findings), "s_db returns to its earlier code")
 	})
 }

@@ -44,14 +44,15 @@ func TestAnOperatorCannotLiftABindAddressInTwoSteps(t *testing.T) {
 
 				r.submitAs(r.asOperator(), closed)
 				r.takeDown(r.asOperator())
-				if out := r.submit(open); !strings.Contains(fmt.Sprint(out.Warnings), "could reach s_db on port 8080") {
-					r.Errorf("got the warnings %q for an admin, want the port", out.Warnings)
+				out := r.submit(open)
+				if !strings.Contains(fmt.Sprint(warningsOf(out.Findings)), "could reach s_db on port 8080") {
+					r.Errorf("got the warnings %q for an admin, want the port", warningsOf(out.Findings))
 				}
 
 				// What an admin has opened, an operator may deploy again.
 				r.takeDown(r.asOperator())
-				if out := r.submitAs(r.asOperator(), open); len(out.Losses) > 0 {
-					r.Errorf("got the losses %+v, want none", out.Losses)
+				if out := r.submitAs(r.asOperator(), open); len(lossesOf(out.Findings)) > 0 {
+					r.Errorf("got the losses %+v, want none", lossesOf(out.Findings))
 				}
 			})
 		})
@@ -132,13 +133,13 @@ func TestAnEgressListOutlastsDown(t *testing.T) {
 		closed := part("web", 1, labeled(cluster.LabelEgress, "none"))
 		r.submit(closed, part("job", 1))
 		r.takeDown(r.Context())
-		if out := r.submit(closed, part("job", 1)); len(out.Losses) > 0 {
-			r.Errorf("got the losses %+v for the same file, want none", out.Losses)
+		if out := r.submit(closed, part("job", 1)); len(lossesOf(out.Findings)) > 0 {
+			r.Errorf("got the losses %+v for the same file, want none", lossesOf(out.Findings))
 		}
 
 		r.takeDown(r.Context())
-		if out := r.submit(part("web", 1), part("job", 1)); len(out.Losses) != 1 {
-			r.Errorf("got the losses %+v, want that of the egress list", out.Losses)
+		if out := r.submit(part("web", 1), part("job", 1)); len(lossesOf(out.Findings)) != 1 {
+			r.Errorf("got the losses %+v, want that of the egress list", lossesOf(out.Findings))
 		}
 	})
 }

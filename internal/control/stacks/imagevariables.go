@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -39,7 +40,8 @@ func (d draft) takeBackImageVariables(ctx context.Context, sub *submission) erro
 		return nil
 	}
 	if snap.Preview(sub.stack) != nil {
-		sub.warn("all previews share the stored value of %s, so it stays, and chooses the image of the next deploy",
+		sub.report(check.StoredVariables,
+			"all previews share the stored value of %s, so it stays, and chooses the image of the next deploy",
 			listVariableNames(changes))
 		return nil
 	}
@@ -55,7 +57,7 @@ func (d draft) takeBackImageVariables(ctx context.Context, sub *submission) erro
 
 	record, err := d.withImageVariables(sub.stack, changes, who.Name, author)
 	if err != nil { // that must not stop a rollback
-		sub.warn("the stored value of %s cannot go back, so the next deploy uses today's: %v",
+		sub.report(check.StoredVariables, "the stored value of %s cannot go back, so the next deploy uses today's: %v",
 			listVariableNames(changes), err)
 		return nil
 	}
@@ -68,7 +70,7 @@ func (d draft) takeBackImageVariables(ctx context.Context, sub *submission) erro
 	if sub.cause.ReplacesData() {
 		sub.restoreNotes = append(slices.Clip(sub.restoreNotes), note)
 	} else {
-		sub.note("%s", note)
+		sub.report(check.UndoneChanges, "%s", note)
 	}
 	return d.writeVariables(ctx, record)
 }

@@ -71,7 +71,7 @@ func (d draft) settleInputs(ctx context.Context, sub *submission) error {
 	}
 
 	if sub.ListsLosses && d.m.IsFork() { // also accepted ones, since the console compares its plans before and after
-		sub.out.Losses = append(sub.out.Losses, found...)
+		sub.out.Findings = append(sub.out.Findings, found...)
 		return nil
 	}
 	return err

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/policy"
 )
 
@@ -48,11 +49,13 @@ func (s *submission) keepInternalServicesClosed(snap *store.Snapshot, olds []*cl
 			s.closeEgress(spec, ofPolicy)
 		case !control.JoinsMesh(spec), ofPolicy == noEgress:
 		case hadOutbound || !cluster.IsComposeMode(spec.Labels):
-			s.warn("%s has outbound access through its port or route, although all its networks are internal: "+
-				"set %s=%s under deploy.labels", spec.Name, cluster.LabelEgress, noEgress)
+			s.report(check.NetworkSetting,
+				"%s has outbound access through its port or route, although all its networks are internal: "+
+					"set %s=%s under deploy.labels", spec.Name, cluster.LabelEgress, noEgress)
 		default:
 			s.closeEgress(spec, ofPolicy)
-			s.note("%s gets %s=%s, since all its networks are internal.", spec.Name, cluster.LabelEgress, noEgress)
+			s.report(check.AddedEgress,
+				"%s gets %s=%s, since all its networks are internal.", spec.Name, cluster.LabelEgress, noEgress)
 		}
 	}
 	return nil
@@ -90,7 +93,7 @@ func (s *submission) checkInternalPorts(spec, open *swarm.ServiceSpec) error {
 		case open == nil || !slices.ContainsFunc(cluster.PortsOf(open), isSame):
 			return refusal("%s would publish port %d, %s", spec.Name, number, problem)
 		case !isMeantForShoal(open, port): // or it was closed by hand
-			s.warn("%s publishes port %d, %s", spec.Name, number, problem)
+			s.report(check.NetworkSetting, "%s publishes port %d, %s", spec.Name, number, problem)
 		}
 	}
 	return nil

@@ -55,8 +55,8 @@ func TestARouteGivesAnInternalServiceNoOutboundAccess(t *testing.T) {
 
 			out := r.submitAll(c.next)
 			got := r.service("s_web").Spec.Labels[cluster.LabelEgress]
-			if got != c.want || strings.Contains(fmt.Sprint(out.Warnings), "internal") {
-				r.Errorf("%s: got the egress %q and the warnings %q, want %q and none", name, got, out.Warnings, c.want)
+			if got != c.want || strings.Contains(fmt.Sprint(warningsOf(out.Findings)), "internal") {
+				r.Errorf("%s: got the egress %q and the warnings %q, want %q and none", name, got, out.Findings, c.want)
 			}
 		})
 	}
@@ -77,8 +77,8 @@ func TestAServiceThatMovesToAnInternalNetworkGetsNoEgressList(t *testing.T) {
 
 		out := r.submitAll(withWebOn("s_back", routed))
 		egress := r.service("s_web").Spec.Labels[cluster.LabelEgress]
-		if egress != "" || !strings.Contains(fmt.Sprint(out.Warnings), "set shoal.egress=none") {
-			r.Errorf("got the egress %q and the warnings %q, want only the advice to set one", egress, out.Warnings)
+		if egress != "" || !strings.Contains(fmt.Sprint(warningsOf(out.Findings)), "set shoal.egress=none") {
+			r.Errorf("got the egress %q and the warnings %q, want only the advice to set one", egress, out.Findings)
 		}
 	})
 }
@@ -115,8 +115,8 @@ func TestAnInternalServiceThatIsOpenAlreadyKeepsItsTasks(t *testing.T) {
 			r.Errorf("got %+v and the egress %q, want no change", out, egress)
 		}
 		for _, want := range []string{"s_web publishes port 8080", "set shoal.egress=none"} {
-			if !strings.Contains(fmt.Sprint(out.Warnings), want) {
-				r.Errorf("got the warnings %q, want %q", out.Warnings, want)
+			if !strings.Contains(fmt.Sprint(warningsOf(out.Findings)), want) {
+				r.Errorf("got the warnings %q, want %q", warningsOf(out.Findings), want)
 			}
 		}
 

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/byhand"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
@@ -142,7 +143,7 @@ func (s *submission) repeatHandRestrictions(snap *store.Snapshot) (own map[strin
 			successors = byService[r.Service]
 		}
 		if len(successors) == 0 && s.cause != transition.Forward && s.createsServices(snap) {
-			s.warn("%s was restricted by hand (%s), but no service has its name or address now: "+
+			s.report(check.KeptClosed, "%s was restricted by hand (%s), but no service has its name or address now: "+
 				"see 'shoal stack restrictions %s'", r.Service, describeSettings(r), s.stack)
 		}
 
@@ -164,8 +165,9 @@ func (s *submission) repeatHandRestrictions(snap *store.Snapshot) (own map[strin
 				own[spec.Name] = *spec
 			}
 			*spec = *restricted
-			s.warn("%s keeps what was closed by hand before its removal (%s): put that into the Compose file, "+
-				"or the next deploy undoes it", spec.Name, describeSettings(r))
+			s.report(check.KeptClosed,
+				"%s keeps what was closed by hand before its removal (%s): put that into the Compose file, "+
+					"or the next deploy undoes it", spec.Name, describeSettings(r))
 		}
 	}
 	return own, nil
@@ -266,7 +268,7 @@ func (c *Controller) restrictService(ctx context.Context, spec *swarm.ServiceSpe
 	}
 
 	*spec = sub.Services[0].Spec
-	return sub.out.Warnings, nil
+	return sub.listWarnings(), nil
 }
 
 // KeptRestrictions lists the kept restrictions of a stack, or for "" those of all stacks that the caller operates.

@@ -180,8 +180,8 @@ func TestEveryRestrictionByHandOutlastsItsStack(t *testing.T) {
 						if spec := &r.service("s_" + name).Spec; !x.holds(spec) {
 							r.Fatalf("got the labels %v and the ports %v", spec.Labels, cluster.PortsOf(spec))
 						}
-						if !strings.Contains(fmt.Sprint(out.Warnings), "keeps what was closed by hand") {
-							r.Errorf("got the warnings %q, want one about the restriction", out.Warnings)
+						if !strings.Contains(fmt.Sprint(warningsOf(out.Findings)), "keeps what was closed by hand") {
+							r.Errorf("got the warnings %q, want one about the restriction", warningsOf(out.Findings))
 						}
 						r.wantKept("")
 					}
@@ -288,7 +288,7 @@ func TestADatabaseBehindNATGetsTheQuestion(t *testing.T) {
 			r.Fatalf("got the offers %+v, want one behind NAT", out.OpenDatabases)
 		}
 
-		for _, texts := range [][]string{out.Warnings, r.wantHistory("1=live").Reminders} {
+		for _, texts := range [][]string{warningsOf(out.Findings), r.wantHistory("1=live").Reminders} {
 			got := fmt.Sprint(texts)
 			if !strings.Contains(got, "to anyone") || strings.Contains(got, "public address") {
 				r.Errorf("got %q, want the port in it, and no public address", texts)

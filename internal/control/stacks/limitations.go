@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
@@ -293,7 +294,7 @@ func (s *submission) planLimitations(before, after *store.Snapshot, stack *clust
 
 	s.out.ShowsLimitations = isDue && len(s.out.Limitations) > 0
 	if isDue && len(sites) > 0 {
-		s.note(uncheckedPagesNote, listSubjects(sites))
+		s.report(check.UncheckedPages, uncheckedPagesNote, listSubjects(sites))
 	}
 }
 

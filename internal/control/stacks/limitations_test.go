@@ -223,7 +223,7 @@ func TestLimitationsThatOnlyNodesReport(t *testing.T) {
 
 				out := r.planShowing(shoalapi.ShowIfChanged, pinnedPart("web", 2, writingTo("s_data", test.label)))
 				r.wantLimitations(out, test.want)
-				if notes := fmt.Sprint(out.PlanNotes); strings.Contains(notes, "without a checkpoint") {
+				if notes := fmt.Sprint(notesOf(out.Findings)); strings.Contains(notes, "without a checkpoint") {
 					r.Errorf("got the notes %s, want none that repeat the limitation", notes)
 				}
 			})
@@ -315,7 +315,8 @@ func TestAPlanSaysOnceWhatLiveMeansWithoutAHealthCheck(t *testing.T) {
 			{[]specOption{serving(80)}, true},
 		} {
 			out := r.planShowing(shoalapi.ShowIfChanged, pinnedPart("web", i+1, step.options...))
-			if got := fmt.Sprint(out.PlanNotes); strings.Contains(got, "s_web is live once it listens") != step.want {
+			got := fmt.Sprint(notesOf(out.Findings))
+			if strings.Contains(got, "s_web is live once it listens") != step.want {
 				r.Errorf("step %d: got the notes %s, want one on the health check: %t", i, got, step.want)
 			}
 		}
@@ -365,9 +366,9 @@ func TestLimitationsAreShownOnceAndWhenTheyChange(t *testing.T) {
 			}
 
 			// Each release says in one of the two ways that the folder has no checkpoint.
-			hasNote := strings.Contains(fmt.Sprint(out.PlanNotes), "/srv/notes")
+			hasNote := strings.Contains(fmt.Sprint(notesOf(out.Findings)), "/srv/notes")
 			if wantsNote := step.options != nil && !step.want; hasNote != wantsNote {
-				r.Errorf("step %d: got the notes %q, want one on the folder: %t", i, out.PlanNotes, wantsNote)
+				r.Errorf("step %d: got the notes %q, want one on the folder: %t", i, notesOf(out.Findings), wantsNote)
 			}
 		}
 	})

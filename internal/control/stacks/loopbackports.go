@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -163,7 +164,8 @@ func (s *submission) applyAnswer(
 
 	number := cmp.Or(port.PublishedPort, port.TargetPort)
 	if bindToLoopback(spec, port) {
-		s.warn("%s keeps port %d only on 127.0.0.1, as chosen earlier: see 'shoal stack restrictions %s'",
+		s.report(check.KeptClosed,
+			"%s keeps port %d only on 127.0.0.1, as chosen earlier: see 'shoal stack restrictions %s'",
 			spec.Name, number, s.stack)
 	}
 	if isOnlyOnLoopback(spec, port) || actsAsAdmin(ctx) {

@@ -52,13 +52,13 @@ func TestALoopbackPortLastsThroughLaterDeploys(t *testing.T) {
 		first := stackOf(part("db", 1, postgres))
 		first.LoopbackPorts = postgresPort
 		out := r.submitAll(first)
-		if len(out.OpenDatabases) > 0 || strings.Contains(fmt.Sprint(out.Warnings), "to anyone") {
+		if len(out.OpenDatabases) > 0 || strings.Contains(fmt.Sprint(warningsOf(out.Findings)), "to anyone") {
 			r.Errorf("got %+v, want neither a question nor a warning", out)
 		}
 		r.wantBindAddresses(closed)
 
 		out = r.submit(part("db", 1, postgres))
-		if !out.IsUnchanged || len(out.Losses)+len(out.ChangesByHand) > 0 {
+		if !out.IsUnchanged || len(lossesOf(out.Findings))+len(out.ChangesByHand) > 0 {
 			r.Errorf("got %+v for the same file, want no change", out)
 		}
 
@@ -100,7 +100,7 @@ func TestWhichDatabasePortsAreOffered(t *testing.T) {
 					r.Errorf("got the offers %v, want one: %t", out.OpenDatabases, tt.isOffered)
 				}
 
-				for _, texts := range [][]string{out.Warnings, r.wantHistory("1=live").Reminders} {
+				for _, texts := range [][]string{warningsOf(out.Findings), r.wantHistory("1=live").Reminders} {
 					if strings.Contains(fmt.Sprint(texts), "PostgreSQL's port 5432 to anyone") != tt.isNoted {
 						r.Errorf("got %q, want the port in it: %t", texts, tt.isNoted)
 					}

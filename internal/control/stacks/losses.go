@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -11,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -75,16 +77,12 @@ func (d draft) checkLosses(
 		return nil
 	}
 
-	stack := loadStack(before, sub.stack)
-	deployed := rollout.Specs{}
-	for _, s := range before.StackServices(sub.stack) {
-		deployed[s.Spec.Name] = *cmp.Or(s.SpecInForce(), &s.Spec)
-	}
-
+	stack, deployed := loadStack(before, sub.stack), listSpecsInForce(before, sub.stack)
 	had := control.DescribeStack(ctx, before, sub.stack, deployed)
 	has := control.DescribeStack(ctx, d.snapshot(), sub.stack, specs)
 	had.Inputs, has.Inputs, has.Leftovers = stack.InputsInForce(), sub.Inputs, sub.leftovers
 	has.IsFromGit, has.Dropped = sub.Commit != nil, sub.listDropped(before)
+	has.MayLackMounts = d.m.IsFork() && sub.IsUnfinished
 	had.Stored = before.VariablesForDeploy(sub.stack).Variables
 	has.Stored = d.snapshot().VariablesForDeploy(sub.stack).Variables
 	if d.snapshot().Preview(sub.stack) != nil { // its volumes are copies, which name services that have yet to run
@@ -94,13 +92,6 @@ func (d draft) checkLosses(
 		had.Inputs = sub.withoutRemovedVariables(had.Inputs)
 	}
 
-	// Scripts rely on a rollback to go through, so only protection refuses one.
-	rules := losses.Rules{IsProtected: stack.IsProtected, Allow: sub.Allow}
-	rules.RefusesSevere = !sub.OnlyWarns && sub.cause.IsDeploy()
-	asks := hasComposeMode(deployed) || hasComposeMode(specs)
-	rules.Asks = asks && before.Preview(sub.stack) == nil
-
-	mayLackMounts := d.m.IsFork() && sub.IsUnfinished
 	found := append(losses.OmittedFiles(sub.OmittedFiles), losses.MissingFiles(sub.MissingFiles)...)
 	found = append(found, losses.AddedFiles(sub.AddedFiles)...)
 	found = append(found, losses.Compare(losses.Derive(had), losses.Derive(has))...)
@@ -113,19 +104,40 @@ func (d draft) checkLosses(
 	found = append(found, control.FindPoliciesLeftBehind(ctx, before, specs)...)
 	found = append(found, byHand.findReopened(deployed, specs)...)
 	found = append(found, d.findLockouts(ctx, sub, before)...)
-	for _, loss := range sub.adaptLosses(found, before, d.snapshot()) {
-		if !loss.IsUnmounted || !mayLackMounts {
-			sub.reportLoss(rules.Judge(loss))
-		}
-	}
+	judged := losses.Judge(sub.caller, sub.adaptLosses(found, before, d.snapshot()))
+	sub.out.Findings = append(sub.out.Findings, judged...)
 
 	switch {
 	case sub.ListsLosses && d.m.IsFork():
 		return nil
-	case sub.OnlyRepeats && len(sub.out.Losses) > 0: // the client has had no chance to ask
+	case sub.OnlyRepeats && len(judged) > 0: // the client has had no chance to ask
 		return refusal("that is not the live revision of stack %s", sub.stack)
 	}
-	return rules.Refusal(sub.stack, sub.out.Losses, "If you mean it, add")
+	return sub.caller.RefuseLosses(sub.stack, judged, "If you mean it, add")
+}
+
+// listSpecsInForce returns the specs with which a stack's replicas run.
+func listSpecsInForce(snap *store.Snapshot, stack string) rollout.Specs {
+	specs := rollout.Specs{}
+	for _, s := range snap.StackServices(stack) {
+		specs[s.Spec.Name] = *cmp.Or(s.SpecInForce(), &s.Spec)
+	}
+	return specs
+}
+
+// offerPrune adds a remedy to the refusal of a port that a service holds which is not part of the submission. A renamed
+// service meets that refusal.
+func (s *submission) offerPrune(err error) error {
+	taken, isTaken := errors.AsType[control.PortTakenError](err)
+	if !isTaken || s.Prune || !slices.Contains(s.leftovers, taken.Owner) {
+		return err
+	}
+
+	return &check.RefusalError{Err: err, Findings: []shoalapi.PlanFinding{s.caller.Judge(shoalapi.PlanFinding{
+		Code:   check.LeftoverPort,
+		Text:   taken.Owner + " is not part of this deploy",
+		Remedy: shoalapi.Remedy{Action: shoalapi.ActionPrune, Targets: []string{taken.Owner}},
+	})}}
 }
 
 // withoutRemovedVariables returns the inputs without the stored variables that the user removes on purpose.
@@ -158,14 +170,6 @@ func hasComposeMode(specs rollout.Specs) bool {
 	return false
 }
 
-func (s *submission) reportLoss(loss shoalapi.Loss) {
-	s.out.Losses = append(s.out.Losses, loss)
-	s.warn("%s", loss.Text)
-
-	// A client that has shown it with the plan sends it among its own warnings, and the revision would keep it twice.
-	s.Warnings = slices.DeleteFunc(slices.Clone(s.Warnings), func(warning string) bool { return warning == loss.Text })
-}
-
 // recordInputs gives the stack's latest outcome the inputs of its submission. If that has none, those in force stay.
 func (d draft) recordInputs(sub *submission, stack *cluster.Stack, inForce *cluster.Inputs) {
 	next := cmp.Or(sub.Inputs, inForce)
@@ -174,7 +178,8 @@ func (d draft) recordInputs(sub *submission, stack *cluster.Stack, inForce *clus
 		next.Origin = inForce.Origin
 	}
 	if encoded, _ := json.Marshal(next); len(encoded) > maxInputsSize { // it is plain data
-		sub.warn("the names of the stack's variables exceed %d KB, so the next deploy cannot notice a missing one",
+		sub.report(check.LargeRevision,
+			"the names of the stack's variables exceed %d KB, so the next deploy cannot notice a missing one",
 			maxInputsSize>>10)
 		next = &cluster.Inputs{}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control"
 )
 
 func TestInputsOutlastWritersThatHaveNone(t *testing.T) {
@@ -30,8 +31,9 @@ func TestInputsOutlastWritersThatHaveNone(t *testing.T) {
 		r.rollBackStack()
 
 		r.wantRefusal(r.Context(), deploy(1, cluster.InputUnset), "no value for PW")
-		got := r.submitAll(deploy(1, cluster.InputFromShell, "h/wiki")).Losses
-		if len(got) != 1 || got[0].Kind != shoalapi.AllowOrigin || got[0].Verdict != shoalapi.LossAsks {
+		got := lossesOf(r.submitAll(deploy(1, cluster.InputFromShell, "h/wiki")).Findings)
+		if len(got) != 1 || got[0].Remedy.Allow != shoalapi.AllowOrigin ||
+			got[0].Severity != shoalapi.SeverityQuestion {
 			r.Errorf("got the losses %+v, want a question about the origin", got)
 		}
 	})
@@ -119,14 +121,14 @@ func TestDeletingCheckpointsIsALoss(t *testing.T) {
 func TestNewPathsAreRefusedAfterTheStackWasRemoved(t *testing.T) {
 	for _, c := range []struct {
 		name, service, volumes string
-		want                   shoalapi.LossVerdict
+		want                   shoalapi.Severity
 	}{
 		{"the same path", "db", "s_bind-data", ""},
 		{"a further path", "db", "s_bind-data s_bind-logs", ""},
 		{"a named volume", "db", "s_data", ""},
 		{"another name", "pg", "s_bind-data", ""},
-		{"another path", "db", "s_bind-var.data", shoalapi.LossRefused},
-		{"another name and path", "pg", "s_bind-var.data", shoalapi.LossWarns},
+		{"another path", "db", "s_bind-var.data", shoalapi.SeverityRefusal},
+		{"another name and path", "pg", "s_bind-var.data", shoalapi.SeverityWarning},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
@@ -146,12 +148,12 @@ func TestNewPathsAreRefusedAfterTheStackWasRemoved(t *testing.T) {
 						container.Mounts = append(container.Mounts, m)
 					}
 				}))
-				if c.want == shoalapi.LossRefused {
+				if c.want == shoalapi.SeverityRefusal {
 					r.wantRefusal(r.Context(), s, "add --allow new-paths")
 					s.Allow = []string{shoalapi.AllowNewPaths}
 				}
 
-				got := r.submitAll(s).Losses
+				got := lossesOf(r.submitAll(s).Findings)
 				namesData := len(got) == 1 && strings.Contains(got[0].Text, "s_bind-data")
 				if (c.want == "" && len(got) > 0) || (c.want != "" && !namesData) {
 					r.Errorf("got the losses %+v, want the verdict %q", got, c.want)
@@ -159,4 +161,18 @@ func TestNewPathsAreRefusedAfterTheStackWasRemoved(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnUpdateOfOneServiceWarnsOfItsLosses(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		r.submit(part("db", 1, mounting("old")))
+
+		s := r.service("s_db")
+		out, err := r.control.UpdateService(r.Context(), s.ID, s.Version.Index, part("db", 1, mounting("new")).Spec,
+			control.UpdateOptions{})
+		if err != nil {
+			r.Fatal(err)
+		}
+		r.wantMention(out.Warnings, "the data that s_db has at /d stays in volume old")
+	})
 }

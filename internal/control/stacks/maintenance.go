@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/edge/routes"
@@ -212,7 +213,8 @@ func checkPageRoom(ctx context.Context, snap *store.Snapshot) error {
 // warnOfMaintenance says that a submission leaves its stack in maintenance.
 func (s *submission) warnOfMaintenance(snap *store.Snapshot) {
 	if snap.Maintenance(s.stack) != nil && s.cause != transition.Comparison {
-		s.warn("stack %s stays in maintenance until you run 'shoal stack maintenance --off %[1]s'", s.stack)
+		s.report(check.InMaintenance,
+			"stack %s stays in maintenance until you run 'shoal stack maintenance --off %[1]s'", s.stack)
 	}
 }
 

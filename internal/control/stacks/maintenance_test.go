@@ -159,8 +159,8 @@ func TestMaintenanceOutlastsDeploysAndItsStack(t *testing.T) {
 		}
 
 		const warning = "stays in maintenance"
-		if out := r.submit(part("other", 2, site)); !strings.Contains(fmt.Sprint(out.Warnings), warning) {
-			r.Errorf("got the warnings %q, want %q", out.Warnings, warning)
+		if out := r.submit(part("other", 2, site)); !strings.Contains(fmt.Sprint(warningsOf(out.Findings)), warning) {
+			r.Errorf("got the warnings %q, want %q", warningsOf(out.Findings), warning)
 		}
 		if stack, _ := store.Get[*cluster.Stack](r.Store.Snapshot(), "s"); len(stack.Latest().Warnings) > 0 {
 			r.Errorf("the revision keeps the warnings %q, want none that outlasts its cause", stack.Latest().Warnings)

@@ -61,8 +61,9 @@ func TestAHostNameThatMovesToAnotherStackOpensNothingUnsaid(t *testing.T) {
 					if err != nil {
 						r.Fatal(err)
 					}
-					if !strings.Contains(fmt.Sprint(out.Losses), want) || (want == "" && len(out.Losses) > 0) {
-						r.Errorf("got the losses %+v, want %q", out.Losses, want)
+					if !strings.Contains(fmt.Sprint(lossesOf(out.Findings)), want) || (want == "" &&
+						len(lossesOf(out.Findings)) > 0) {
+						r.Errorf("got the losses %+v, want %q", lossesOf(out.Findings), want)
 					}
 					r.lead()
 				}

@@ -48,8 +48,8 @@ func TestADeployWarnsOfAClosedPathThatComesAfterItsHost(t *testing.T) {
 			}
 
 			out := r.submitAll(site("b.test", c.ofWeb, c.ofAdmin))
-			if strings.Contains(fmt.Sprint(out.Warnings), warning) != c.warns {
-				r.Errorf("%s: got the warnings %q, want %q: %t", name, out.Warnings, warning, c.warns)
+			if strings.Contains(fmt.Sprint(warningsOf(out.Findings)), warning) != c.warns {
+				r.Errorf("%s: got the warnings %q, want %q: %t", name, warningsOf(out.Findings), warning, c.warns)
 			}
 		})
 	}
@@ -100,9 +100,9 @@ func TestADeployWarnsBeforehandOfWhatItsRollbackWouldOpen(t *testing.T) {
 			r.submitAll(stackOf(part("db", 1, c.before...), part("web", 1)))
 			out := r.submitAll(stackOf(part("db", 1, c.after...), part("web", c.webVersion)))
 
-			_, rest, _ := strings.Cut(fmt.Sprint(out.Warnings), "its rollback opens ")
+			_, rest, _ := strings.Cut(fmt.Sprint(warningsOf(out.Findings)), "its rollback opens ")
 			if got, _, _ := strings.Cut(rest, " to everybody"); got != c.opens {
-				r.Errorf("%s: got the warnings %q, want one of %q", name, out.Warnings, c.opens)
+				r.Errorf("%s: got the warnings %q, want one of %q", name, warningsOf(out.Findings), c.opens)
 			}
 		})
 	}

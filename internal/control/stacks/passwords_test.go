@@ -138,17 +138,21 @@ func TestARotationNamesTheDataAndTheWayBack(t *testing.T) {
 func TestASecretThatIsGeneratedForExistingDataIsALoss(t *testing.T) {
 	for name, test := range map[string]struct {
 		before func(stackRig)
-		want   shoalapi.LossVerdict
+		want   shoalapi.Severity
 	}{
-		"a first deploy":    {func(stackRig) {}, ""},
-		"a second deploy":   {func(r stackRig) { r.deployDatabase("generated") }, ""},
-		"a further secret":  {func(r stackRig) { r.deployDatabase("") }, ""},
-		"a replaced one":    {func(r stackRig) { r.deployDatabase("", withVariable("PASSWORD=1")) }, shoalapi.LossAsks},
-		"a restored volume": {func(r stackRig) { r.Put(&cluster.Volume{ID: "v", Name: "data"}) }, shoalapi.LossRefused},
+		"a first deploy":   {func(stackRig) {}, ""},
+		"a second deploy":  {func(r stackRig) { r.deployDatabase("generated") }, ""},
+		"a further secret": {func(r stackRig) { r.deployDatabase("") }, ""},
+		"a replaced one": {func(r stackRig) {
+			r.deployDatabase("", withVariable("PASSWORD=1"))
+		}, shoalapi.SeverityQuestion},
+		"a restored volume": {func(r stackRig) {
+			r.Put(&cluster.Volume{ID: "v", Name: "data"})
+		}, shoalapi.SeverityRefusal},
 		"a removed service": {func(r stackRig) {
 			r.deployDatabase("")
 			r.submit(part("web", 1))
-		}, shoalapi.LossAsks},
+		}, shoalapi.SeverityQuestion},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
@@ -156,13 +160,14 @@ func TestASecretThatIsGeneratedForExistingDataIsALoss(t *testing.T) {
 
 				out, err := r.stacks.SubmitStack(r.Context(), "s", databaseWith("generated"))
 
-				var got shoalapi.LossVerdict
+				var got shoalapi.Severity
 				if err != nil {
-					got = shoalapi.LossRefused
+					got = shoalapi.SeverityRefusal
 					r.wantMention(err, "--allow secrets")
-				} else if len(out.Losses) > 0 {
-					got = out.Losses[0].Verdict
-					r.wantMention(out.Losses, "s_db gets a newly generated value for secret s_key, but volume data")
+				} else if len(lossesOf(out.Findings)) > 0 {
+					got = lossesOf(out.Findings)[0].Severity
+					r.wantMention(lossesOf(out.Findings),
+						"s_db gets a newly generated value for secret s_key, but volume data")
 				}
 				if got != test.want {
 					r.Errorf("got the verdict %q from %+v and the error %v, want %q", got, out, err, test.want)

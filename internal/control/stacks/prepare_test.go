@@ -135,7 +135,7 @@ func TestFailedLookupKeepsTheDigest(t *testing.T) {
 
 			images.lookupErr = failure
 			out := r.submit(resolved("web", 1))
-			r.wantOneWarning(out.Warnings, "s_web keeps its current image")
+			r.wantOneWarning(warningsOf(out.Findings), "s_web keeps its current image")
 			if !out.IsUnchanged || images.pulls > 0 {
 				r.Errorf("%v: got %+v and %d pulls, want no change", failure, out, images.pulls)
 			}
@@ -168,8 +168,9 @@ func TestMistypedTagChangesNoService(t *testing.T) {
 			r.wantTag("s_old", "v:1")
 
 			reason := r.wantHistory("1=live 2=failed").Revisions[1].Reason
-			if len(out.Warnings) > 0 || !strings.Contains(reason, "manifest unknown") || images.pulls != 1 {
-				r.Errorf("got %q after %q and %d pulls, want only the answer to one", reason, out.Warnings, images.pulls)
+			if len(warningsOf(out.Findings)) > 0 || !strings.Contains(reason, "manifest unknown") || images.pulls != 1 {
+				r.Errorf("got %q after %q and %d pulls, want only the answer to one",
+					reason, out.Findings, images.pulls)
 			}
 		})
 	}
@@ -183,7 +184,7 @@ func TestImageForAnotherPlatformIsRefused(t *testing.T) {
 
 		asDocker := stackOf(resolved("web", 1, readAsSwarm))
 		asDocker.RunsJobs = true
-		r.wantOneWarning(r.submitAll(asDocker).Warnings, want)
+		r.wantOneWarning(warningsOf(r.submitAll(asDocker).Findings), want)
 	})
 }
 
@@ -322,7 +323,7 @@ func TestMissedVolumeIsAddedWithTheNextChange(t *testing.T) {
 
 		images.volumes, images.holders = []string{"/data"}, []string{first.NodeID}
 		out := r.submit(resolved("db", 1))
-		r.wantOneWarning(out.Warnings, "could not read the VOLUME /data of s_db")
+		r.wantOneWarning(warningsOf(out.Findings), "could not read the VOLUME /data of s_db")
 		if !out.IsUnchanged {
 			r.Errorf("got %+v, want no change", out)
 		}

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/derive"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
@@ -31,12 +32,13 @@ func (d draft) derivePreview(sub *submission) {
 
 	derived, lost := derive.Preview(snap, p, written, sub.Keep...)
 	if obstacle := derive.AddSleep(snap, p, derived); obstacle != "" && p.Domain != "" {
-		sub.warn("this preview does not sleep: %s", obstacle)
+		sub.report(check.PreviewSetting, "this preview does not sleep: %s", obstacle)
 	}
 	for i, spec := range derived {
 		sub.Services[i].Spec = spec
 		if settings := lost[spec.Name]; len(settings) > 0 {
-			sub.warn("in a preview, service %s runs without its %s", spec.Name, text.List(settings))
+			sub.report(check.PreviewSetting,
+				"in a preview, service %s runs without its %s", spec.Name, text.List(settings))
 		}
 	}
 
@@ -75,13 +77,15 @@ func (s *submission) keepExternalNetworksInternal(snap *store.Snapshot) {
 		case originals[planned.Name] == "":
 			if original := guessInternalOriginal(snap, p, planned); original != "" && (!exists || n.Spec.Internal) {
 				s.Networks[i].Internal = true
-				s.warn("network %s is internal, like the swarm's %s: if it is no copy of that, give it another name",
+				s.report(check.PreviewSetting,
+					"network %s is internal, like the swarm's %s: if it is no copy of that, give it another name",
 					planned.Name, original)
 			}
 		case !exists || n.Spec.Internal:
 			s.Networks[i].Internal = true
 		default:
-			s.warn("network %s gives outbound access, unlike production's %s: remove the preview, and deploy it again",
+			s.report(check.PreviewSetting,
+				"network %s gives outbound access, unlike production's %s: remove the preview, and deploy it again",
 				planned.Name, originals[planned.Name])
 		}
 	}

@@ -113,8 +113,8 @@ func TestAPreviewsCopyOfAnExternalNetworkStaysInternal(t *testing.T) {
 
 	out, err := w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)
 	w.want(err, "")
-	if !strings.Contains(fmt.Sprint(out.Warnings), "network shop--a_older gives outbound access") {
-		t.Errorf("got the warnings %q, want one on the network that exists", out.Warnings)
+	if !strings.Contains(fmt.Sprint(warningsOf(out.Findings)), "network shop--a_older gives outbound access") {
+		t.Errorf("got the warnings %q, want one on the network that exists", warningsOf(out.Findings))
 	}
 	for name, want := range map[string]bool{"shop--a_closed": true, "shop--a_open": false} {
 		if n, _ := w.Replica().NetworkByName(name); n.Spec.Internal != want {
@@ -146,8 +146,9 @@ func TestAnExternalNetworkStaysInternalWhileProductionIsDown(t *testing.T) {
 			w.want(err, "")
 
 			n, _ := w.Replica().NetworkByName("shop--a_closed")
-			if n.Spec.Internal != c.want || strings.Contains(fmt.Sprint(out.Warnings), "is internal") != c.want {
-				t.Errorf("got internal %t and the warnings %q, want %t", n.Spec.Internal, out.Warnings, c.want)
+			if n.Spec.Internal != c.want ||
+				strings.Contains(fmt.Sprint(warningsOf(out.Findings)), "is internal") != c.want {
+				t.Errorf("got internal %t and the warnings %q, want %t", n.Spec.Internal, out.Findings, c.want)
 			}
 		})
 	}

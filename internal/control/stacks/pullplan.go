@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -179,15 +180,16 @@ func (s *submission) warnOfFailedLookups(snap *store.Snapshot, p *cluster.Prepar
 		switch {
 		case failure == nil:
 		case isPulled && s.RunsJobs: // Docker's deploy does not wait by default
-			s.warn("%s", describeDoubt(failure))
+			s.report(check.ImageLookup, "%s", describeDoubt(failure))
 		case isPulled:
 			s.out.DetachWarnings = append(s.out.DetachWarnings, describeDoubt(failure))
 		case failure.IsAbsent() && s.lookups[name].IsImageOnNode():
 			if exists || !s.RunsJobs {
-				s.warn("%s is in no registry: %s can run only on the nodes that have it", failure.Image, name)
+				s.report(check.ImageLookup,
+					"%s is in no registry: %s can run only on the nodes that have it", failure.Image, name)
 			}
 		case exists || !s.RunsJobs: // Docker's deploy is silent about a new service
-			s.warn("%s", failure.Warning())
+			s.report(check.ImageLookup, "%s", failure.Warning())
 		}
 
 		isAbsent := failure != nil && failure.IsAbsent()
@@ -197,7 +199,7 @@ func (s *submission) warnOfFailedLookups(snap *store.Snapshot, p *cluster.Prepar
 	}
 
 	if len(unread) > 0 {
-		s.warn("%s", describeUnreadVolumes(unread))
+		s.report(check.ImageVolume, "%s", describeUnreadVolumes(unread))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/roles"
@@ -71,13 +72,13 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 			c.IsAwaited = awaited[name] && !sub.cause.GoesBack()
 			c.SingleFiles = singleFiles[name]
 
-			err, warned := firstErr, len(sub.out.Warnings)
+			err, warned := firstErr, len(sub.out.Findings)
 			if firstErr == nil || !slices.ContainsFunc(all.WithDependencies(name), isAmong(refused)) {
 				err = d.rehearseService(ctx, sub, r, c)
 			}
 			if err != nil {
 				refused, firstErr = append(refused, name), cmp.Or(firstErr, err)
-			} else if len(sub.out.Warnings) > warned {
+			} else if len(sub.out.Findings) > warned {
 				early[name] = d.listEdgeWarnings(ctx, name)
 			}
 		}
@@ -102,13 +103,14 @@ func (d draft) dropSettledWarnings(ctx context.Context, sub *submission, early m
 
 		valid := d.listEdgeWarnings(ctx, name)
 		for _, warning := range early[name] {
-			if i := slices.Index(sub.out.Warnings, warning); i >= 0 && !slices.Contains(valid, warning) {
-				sub.out.Warnings = slices.Delete(sub.out.Warnings, i, i+1)
+			i := slices.IndexFunc(sub.out.Findings, func(f shoalapi.PlanFinding) bool { return f.Text == warning })
+			if i >= 0 && !slices.Contains(valid, warning) {
+				sub.out.Findings = slices.Delete(sub.out.Findings, i, i+1)
 			}
 		}
 
 		// The route may have another problem now.
-		sub.out.Warnings = append(sub.out.Warnings, slices.DeleteFunc(valid, isAmong(early[name]))...)
+		sub.reportEach(check.ServiceSetting, slices.DeleteFunc(valid, isAmong(early[name])))
 	}
 }
 
@@ -254,7 +256,7 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 	} else {
 		sub.act("Updating service %s (id: %s)", c.Name, c.ID)
 	}
-	sub.out.Warnings = append(sub.out.Warnings, warnings...)
+	sub.reportEach(check.ServiceSetting, warnings)
 
 	s, _ := d.snapshot().ServiceByName(c.Name)
 	hasReplicas := s.Spec.Mode.Replicated == nil || s.Replicas() > 0

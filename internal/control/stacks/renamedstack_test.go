@@ -95,12 +95,13 @@ func TestARenameSaysThatThePolicyStaysBehind(t *testing.T) {
 				out, err := w.SubmitStack(w.root, "store", stackOf(shoalapi.SubmittedService{Spec: db}))
 				w.want(err, "")
 
-				got := fmt.Sprint(out.Losses)
-				if (len(out.Losses) > 0) != (want != "") || !strings.Contains(got, want) {
+				got := fmt.Sprint(lossesOf(out.Findings))
+				if (len(lossesOf(out.Findings)) > 0) != (want != "") || !strings.Contains(got, want) {
 					t.Errorf("got the losses %s, want %q", got, want)
 				}
-				if n := strings.Count(fmt.Sprint(out.Warnings), "does not cover"); n != len(out.Losses) {
-					t.Errorf("got the warnings %q, want one for each loss", out.Warnings)
+				n := strings.Count(fmt.Sprint(warningsOf(out.Findings)), "does not cover")
+				if n != len(lossesOf(out.Findings)) {
+					t.Errorf("got the warnings %q, want one for each loss", warningsOf(out.Findings))
 				}
 			}
 		})

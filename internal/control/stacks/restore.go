@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
@@ -301,6 +302,7 @@ func (s *submission) adaptLosses(found []losses.Loss, before, after *store.Snaps
 	found = slices.DeleteFunc(found, func(l losses.Loss) bool { return l.Kind == shoalapi.AllowSecrets })
 	for _, name := range s.listRevertedSecrets(before, after) {
 		found = append(found, losses.Loss{
+			Code: check.ChangedSecret,
 			Kind: shoalapi.AllowSecrets,
 			Text: "secret " + name + " has changed since then. The data knows only its old value, so the services " +
 				"get that back. If it was leaked, change it again",
@@ -311,6 +313,7 @@ func (s *submission) adaptLosses(found []losses.Loss, before, after *store.Snaps
 	// For other stacks, the client's question about the plan is enough.
 	if loadStack(before, s.stack).IsProtected {
 		found = append(found, losses.Loss{
+			Code:   check.LaterWrites,
 			Kind:   shoalapi.AllowData,
 			Text:   "the stack loses what was written since the restore point",
 			Advice: "to take back only the code, use a plain 'shoal stack rollback " + s.stack + "'",

@@ -278,7 +278,8 @@ func TestRestoreBringsBackARotatedSecret(t *testing.T) {
 		}
 		r.pass()
 
-		r.wantMention(r.goBack(r.Context(), shoalapi.StackRestore{OnlyPlans: true}).Losses, "secret s_key has changed")
+		r.wantMention(lossesOf(r.goBack(r.Context(), shoalapi.StackRestore{OnlyPlans: true}).Findings),
+			"secret s_key has changed")
 		r.goBack(r.Context(), shoalapi.StackRestore{})
 		r.answerForAll()
 		r.answerForAll()

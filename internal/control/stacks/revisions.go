@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -271,7 +272,7 @@ func (d draft) saveRevision(ctx context.Context, sub *submission, stack *cluster
 
 	o := cluster.Outcome{Number: sub.out.Number, ID: sub.out.ID, Origin: shorten(sub.origin)}
 	o.IsForCommand = sub.IsForCommand
-	for _, warning := range slices.Concat(sub.Warnings, sub.out.Warnings) {
+	for _, warning := range slices.Concat(sub.Warnings, sub.listWarnings()) {
 		if len(o.Warnings) < maxKeptWarnings {
 			o.Warnings = append(o.Warnings, asOutcomeText(d.snapshot(), stack.ID, warning))
 		}
@@ -318,7 +319,7 @@ func (d draft) createRevision(ctx context.Context, sub *submission, r cluster.Re
 		return refusal("config %s is in the way of the stack's next revision: remove it", spec.Name)
 	}
 
-	sub.out.Warnings = append(sub.out.Warnings, warnings...)
+	sub.reportEach(check.LargeRevision, warnings)
 	d.put(func(tx *store.Tx) { // the rehearsal has taken each spec through the fence
 		tx.Write(store.Create(&cluster.Config{Config: swarm.Config{ID: sub.out.ID, Spec: spec}}))
 		tx.Write(store.Create(&cluster.Claim{

@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/transition"
@@ -29,7 +30,7 @@ func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
 	migration := s.describeLastingMigration(snap)
 	if compareRollout(snap, r) == cluster.SameProgram { // the code runs on that data already
 		if migration != "" {
-			s.warn("%s", migration)
+			s.report(check.LastingMigration, "%s", migration)
 		}
 		return
 	}
@@ -39,12 +40,11 @@ func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
 		return
 	}
 
-	// It is never refused, not even by protection: a rollback is how a user recovers from a failure.
-	loss := shoalapi.Loss{Kind: shoalapi.AllowData, Text: risk, Verdict: shoalapi.LossAsks}
-	if slices.Contains(s.Allow, shoalapi.AllowData) {
-		loss.Verdict = shoalapi.LossWarns
-	}
-	s.reportLoss(loss)
+	s.out.Findings = append(s.out.Findings, s.caller.Judge(shoalapi.PlanFinding{
+		Code:   check.UntestedData,
+		Text:   risk,
+		Remedy: shoalapi.Remedy{Allow: shoalapi.AllowData},
+	}))
 }
 
 // noteUndoneRevisions names those of the revisions after the target of which something is still in force.
@@ -59,9 +59,9 @@ func (s *submission) noteUndoneRevisions(later []cluster.Outcome) {
 	switch len(numbers) {
 	case 0:
 	case 1:
-		s.note("This undoes revision %s.", numbers[0])
+		s.report(check.UndoneChanges, "This undoes revision %s.", numbers[0])
 	default:
-		s.note("This undoes revisions %s.", text.List(numbers))
+		s.report(check.UndoneChanges, "This undoes revisions %s.", text.List(numbers))
 	}
 }
 
@@ -76,8 +76,9 @@ func (s *submission) noteSeededVolumes(snap *store.Snapshot, r *cluster.Rollout)
 	}
 
 	if len(names) > 0 {
-		s.note("In %s, the files that differ between the revisions go back too. What tasks have written to those "+
-			"files is set aside, except in databases.", text.List(names))
+		s.report(check.UndoneChanges,
+			"In %s, the files that differ between the revisions go back too. What tasks have written to those "+
+				"files is set aside, except in databases.", text.List(names))
 	}
 }
 

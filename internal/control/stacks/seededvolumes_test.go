@@ -236,7 +236,8 @@ func TestARollbackNamesTheSeededVolumesThatItChanges(t *testing.T) {
 			if err != nil {
 				r.Fatal(err)
 			}
-			if notes := fmt.Sprint(out.PlanNotes); strings.Contains(notes, "In s_files, the files") != (files == 2) {
+			notes := fmt.Sprint(notesOf(out.Findings))
+			if strings.Contains(notes, "In s_files, the files") != (files == 2) {
 				r.Errorf("got the notes %s, want them to name the volume only if its files change", notes)
 			}
 		})

@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -38,8 +39,9 @@ func (s *submission) noteSetupJobs(snap *store.Snapshot, r *cluster.Rollout, wri
 
 			s.out.SetupJobs = append(s.out.SetupJobs, shoalapi.SetupJob{Name: job.Spec.Name, Server: server.Spec.Name})
 			shortName := strings.TrimPrefix(job.Spec.Name, s.stack+"_")
-			s.note("%s has finished, and the new task of %s may lack what it has set up. To run it again afterwards: "+
-				"'shoal compose -p %s start %s'", job.Spec.Name, server.Spec.Name, s.stack, shortName)
+			s.report(check.SetupJob,
+				"%s has finished, and the new task of %s may lack what it has set up. To run it again afterwards: "+
+					"'shoal compose -p %s start %s'", job.Spec.Name, server.Spec.Name, s.stack, shortName)
 			break
 		}
 	}

@@ -26,7 +26,7 @@ func TestAPlanNamesTheSetupJobOfAReplacedServer(t *testing.T) {
 
 				out := r.planShowing("", part("store", c.server, same, c.after),
 					part("setup", c.job, runningOnce, needsStore))
-				notes := strings.Join(out.PlanNotes, "\n")
+				notes := strings.Join(notesOf(out.Findings), "\n")
 				if strings.Contains(notes, "'shoal compose -p s start setup'") != c.isNamed {
 					t.Errorf("got the notes %q, want the job named: %t", notes, c.isNamed)
 				}

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/roles"
@@ -126,7 +127,8 @@ func checkSleep(before, snap *store.Snapshot, sub *submission) error {
 		return cluster.MaySleep(&s.Spec)
 	})
 	if !hasSlept && before.Preview(sub.stack) == nil {
-		sub.warn("while stack %s sleeps, its programs' own timers do not run: make scheduled jobs of those that must",
+		sub.report(check.SleepSetting,
+			"while stack %s sleeps, its programs' own timers do not run: make scheduled jobs of those that must",
 			sub.stack)
 	}
 	if before.Preview(sub.stack) == nil {
@@ -155,14 +157,17 @@ func warnOfWaking(before *store.Snapshot, sub *submission) {
 			unchecked = append(unchecked, name)
 		}
 		if c.StopGracePeriod != nil && *c.StopGracePeriod > maxCoveredStop {
-			sub.warn("a request that arrives while %s falls asleep fails if the stop takes over %s: "+
-				"let its program exit on SIGTERM, or lower stop_grace_period", name, timespec.Format(maxCoveredStop))
+			sub.report(check.SleepSetting,
+				"a request that arrives while %s falls asleep fails if the stop takes over %s: "+
+					"let its program exit on SIGTERM, or lower stop_grace_period",
+				name, timespec.Format(maxCoveredStop))
 		}
 	}
 
 	if len(unchecked) > 0 {
-		sub.warn("the file has no health check for %s, so on waking Shoal can only wait for listening ports: "+
-			"add a healthcheck to a service that listens before it is ready, as Redis does while it loads",
+		sub.report(check.SleepSetting,
+			"the file has no health check for %s, so on waking Shoal can only wait for listening ports: "+
+				"add a healthcheck to a service that listens before it is ready, as Redis does while it loads",
 			text.ListSome(unchecked, 4))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -62,15 +63,17 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 	}
 
 	if len(shields) > 0 {
-		s.warn("%s seems to shield a folder of the image, so each task gets that anew: if it holds data, name the volume",
+		s.report(check.ImageVolume,
+			"%s seems to shield a folder of the image, so each task gets that anew: if it holds data, name the volume",
 			text.ListSome(shields, 5))
 	}
 	if len(missed) > 0 {
-		s.warn("an earlier deploy could not read the VOLUME %s, so a task could move away from its data: "+
-			"any deploy that replaces the service's tasks fixes that, and keeps the data", text.ListSome(missed, 5))
+		s.report(check.ImageVolume,
+			"an earlier deploy could not read the VOLUME %s, so a task could move away from its data: "+
+				"any deploy that replaces the service's tasks fixes that, and keeps the data", text.ListSome(missed, 5))
 	}
 	if len(unfollowed) > 0 {
-		s.warn("the data in %s is left behind when a task moves or starts beside the old one: "+
+		s.report(check.ImageVolume, "the data in %s is left behind when a task moves or starts beside the old one: "+
 			"--mode compose makes tasks stay with it", text.ListSome(unfollowed, 5))
 	}
 }
@@ -92,8 +95,9 @@ func (s *submission) warnOfNestedVolumes(spec *swarm.ServiceSpec, ofImage []stri
 
 		isNamed := nearest.Type == mount.TypeVolume && nearest.Source != "" && cluster.FilledFrom(nearest) == ""
 		if isNamed && nearest.Target != target && !cluster.ShieldsCode(c, target) {
-			s.warn("the image of %s has the VOLUME %s, so the data there is not in the volume %s or in its backups: "+
-				"mount a named volume at %[2]s", spec.Name, target, nearest.Source)
+			s.report(check.ImageVolume,
+				"the image of %s has the VOLUME %s, so the data there is not in the volume %s or in its backups: "+
+					"mount a named volume at %[2]s", spec.Name, target, nearest.Source)
 		}
 	}
 }
@@ -121,8 +125,9 @@ func (s *submission) warnOfMovedVolumes(olds []*cluster.Service, declared []cont
 			for _, m := range c.Mounts {
 				isInside := m.Type == mount.TypeVolume && cluster.HoldsData(m) && strings.HasPrefix(m.Target, target+"/")
 				if isInside && slices.ContainsFunc(had, func(o mount.Mount) bool { return o.Source == m.Source }) {
-					s.warn("the new image of %s has the VOLUME %s, above the volume %s at %s, so it may start empty "+
-						"and keep its data outside that volume: see the image's notes on upgrading",
+					s.report(check.ImageVolume,
+						"the new image of %s has the VOLUME %s, above the volume %s at %s, so it may start empty "+
+							"and keep its data outside that volume: see the image's notes on upgrading",
 						spec.Name, target, m.Source, m.Target)
 				}
 			}
@@ -140,8 +145,9 @@ func (s *submission) warnOfTransientVolumes(declared []control.ImageVolumes) {
 	}
 
 	if len(places) > 0 {
-		s.warn("the data in the VOLUME %s is lost whenever its task is replaced: to keep the data, deploy once with "+
-			"'shoal deploy -p %s --mode compose'; for a cache, set %s=%s under deploy.labels",
+		s.report(check.ImageVolume,
+			"the data in the VOLUME %s is lost whenever its task is replaced: to keep the data, deploy once with "+
+				"'shoal deploy -p %s --mode compose'; for a cache, set %s=%s under deploy.labels",
 			text.ListSome(places, 5), s.stack, cluster.LabelData, cluster.DataAny)
 	}
 }
@@ -172,7 +178,9 @@ func (s *submission) inheritSlotVolumes(snap *store.Snapshot) error {
 					m.Source, m.ReadOnly = strings.Replace(m.Source, "{{.Task.Slot}}", "1", 1), mode == "ro"
 					inheritMount(&heir, m)
 				case m.Type == mount.TypeVolume && m.Source == "":
-					s.warn("%s does not get %s of %s, which each task has anew: name the volume", heir.Name, m.Target, name)
+					s.report(check.ImageVolume,
+						"%s does not get %s of %s, which each task has anew: name the volume",
+						heir.Name, m.Target, name)
 				}
 			}
 		}

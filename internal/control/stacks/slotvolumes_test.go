@@ -68,7 +68,7 @@ func TestAVolumeOfTheImageInsideANamedVolumeGetsAWarning(t *testing.T) {
 				}
 			}))
 
-			if got := strings.Join(out.Warnings, "\n"); strings.Contains(got, warning) != want {
+			if got := strings.Join(warningsOf(out.Findings), "\n"); strings.Contains(got, warning) != want {
 				r.Errorf("%s: got %q, want a warning: %v", targets, got, want)
 			}
 		})
@@ -85,7 +85,7 @@ func TestAVolumeOfTheImageThatMovesAboveANamedVolumeGetsAWarning(t *testing.T) {
 		withStacks(t, func(r stackRig) {
 			r.submit(part("db", first, inside))
 			out := r.submit(part("db", 101, inside))
-			if got := strings.Join(out.Warnings, "\n"); strings.Contains(got, warning) != want {
+			if got := strings.Join(warningsOf(out.Findings), "\n"); strings.Contains(got, warning) != want {
 				r.Errorf("after version %d: got %q, want a warning: %v", first, got, want)
 			}
 		})
@@ -145,14 +145,14 @@ func TestSwarmModeWarnsOfAnImagesVolume(t *testing.T) {
 		images.volumes, images.holders = []string{"/d"}, []string{r.task("s_db").NodeID}
 
 		out := r.submit(resolved("db", 1, readAsSwarm))
-		r.wantOneWarning(out.Warnings, "the VOLUME /d of s_db is lost")
+		r.wantOneWarning(warningsOf(out.Findings), "the VOLUME /d of s_db is lost")
 		if !out.IsUnchanged {
 			r.Errorf("got %+v, want no change", out)
 		}
 
 		asCache := func(s *swarm.ServiceSpec) { s.Labels[cluster.LabelData] = cluster.DataAny }
-		if out := r.submit(resolved("db", 1, readAsSwarm, asCache)); len(out.Warnings) > 0 {
-			r.Errorf("a cache got the warnings %q, want none", out.Warnings)
+		if out := r.submit(resolved("db", 1, readAsSwarm, asCache)); len(warningsOf(out.Findings)) > 0 {
+			r.Errorf("a cache got the warnings %q, want none", warningsOf(out.Findings))
 		}
 	})
 }

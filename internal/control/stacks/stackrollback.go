@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -103,7 +104,7 @@ func (s *submission) warnOfSameRelease(snap *store.Snapshot, stack *cluster.Stac
 	if earlier := findRollbackTarget(upToTarget); earlier > 0 {
 		warning += fmt.Sprint(": to go further back, add --to ", earlier)
 	}
-	s.warn("%s", warning)
+	s.report(check.PartialRollback, "%s", warning)
 }
 
 // findRollback returns the config of the revision with the given number, or for 0 that of the default.
@@ -135,7 +136,8 @@ func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isEx
 	switch kept, latest := control.FindVersion(snap, *ref.id), ref.latest(snap); {
 	case latest.ID == "" || latest.ID == kept.ID: // the service's write refuses one that is missing
 	case kept.ID == "":
-		s.warn("%s %s: the revision's version is gone, using the current one", ref.kind, ref.name)
+		s.report(check.PartialRollback,
+			"%s %s: the revision's version is gone, using the current one", ref.kind, ref.name)
 		return latest.ID
 	case isExact:
 	case latest.HasRotatedOut(snap, kept):
@@ -143,8 +145,9 @@ func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isEx
 		if ref.kind == "secret" { // nobody may know the value
 			way = fmt.Sprintf("run 'shoal secret rotate --to-version %d %s'", kept.VersionNumber(), ref.name)
 		}
-		s.warn("%[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the revision's version %[4]d: "+
-			"to go back, %[5]s", ref.kind, ref.name, latest.VersionNumber(), kept.VersionNumber(), way)
+		s.report(check.PartialRollback,
+			"%[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the revision's version %[4]d: "+
+				"to go back, %[5]s", ref.kind, ref.name, latest.VersionNumber(), kept.VersionNumber(), way)
 		return latest.ID
 	default:
 		s.act("Restoring version %d of %s %s", kept.VersionNumber(), ref.kind, ref.name)
@@ -162,10 +165,12 @@ func (s *submission) keepFromRunning(snap *store.Snapshot, spec *swarm.ServiceSp
 
 	count := rollout.TaskCount(spec)
 	if count == nil {
-		s.warn("%s runs again with its earlier spec, since a global service cannot be left without tasks", spec.Name)
+		s.report(check.PartialRollback,
+			"%s runs again with its earlier spec, since a global service cannot be left without tasks", spec.Name)
 		return
 	}
 
 	*count = 0
-	s.warn("%s is left without tasks, since a rollback runs no step: to run it, 'shoal service scale %[1]s=1'", spec.Name)
+	s.report(check.PartialRollback,
+		"%s is left without tasks, since a rollback runs no step: to run it, 'shoal service scale %[1]s=1'", spec.Name)
 }

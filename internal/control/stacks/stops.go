@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -57,7 +58,8 @@ func (s *submission) postponeMigration(
 	}
 
 	spec.Mode = swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64(0))}}
-	s.note("The stack is stopped, so %s runs at the next 'shoal compose -p %s start'.", spec.Name, s.stack)
+	s.report(check.PostponedJob,
+		"The stack is stopped, so %s runs at the next 'shoal compose -p %s start'.", spec.Name, s.stack)
 }
 
 // checkStoppedMigrations refuses a change of variables that would release new code without its migration service,

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
@@ -27,6 +28,7 @@ type submission struct {
 	shoalapi.Submission
 	stack  string
 	origin string
+	caller check.Caller
 	// parsedBySpec is [cluster.Revision.ParsedBySpec], to which a deploy adds that of the latest revision.
 	parsedBySpec []string
 
@@ -75,13 +77,38 @@ func (s *submission) act(format string, args ...any) {
 	s.out.Actions = append(s.out.Actions, fmt.Sprintf(format, args...))
 }
 
-func (s *submission) warn(format string, args ...any) {
-	s.out.Warnings = append(s.out.Warnings, fmt.Sprintf(format, args...))
+// report adds a finding to the plan.
+func (s *submission) report(code shoalapi.FindingCode, format string, args ...any) {
+	s.reportEach(code, []string{fmt.Sprintf(format, args...)})
 }
 
-// note adds a sentence to the plan.
-func (s *submission) note(format string, args ...any) {
-	s.out.PlanNotes = append(s.out.PlanNotes, fmt.Sprintf(format, args...))
+// reportEach adds a finding for each of the texts.
+func (s *submission) reportEach(code shoalapi.FindingCode, texts []string) {
+	for _, text := range texts {
+		s.out.Findings = append(s.out.Findings, s.caller.Judge(shoalapi.PlanFinding{Code: code, Text: text}))
+	}
+}
+
+// listWarnings returns the texts of the plan's findings, except its notes.
+func (s *submission) listWarnings() (texts []string) {
+	for _, f := range s.out.Findings {
+		if f.Severity != shoalapi.SeverityNote {
+			texts = append(texts, f.Text)
+		}
+	}
+	return texts
+}
+
+// describeCaller returns who the table of package check takes the submission's user for. snap is the cluster state
+// without the submission.
+func (s *submission) describeCaller(snap *store.Snapshot) check.Caller {
+	isCompose := hasComposeMode(listSpecsInForce(snap, s.stack)) || hasComposeMode(s.specs())
+	return check.Caller{
+		IsDockerCommand: s.OnlyWarns || !s.cause.IsDeploy(), // scripts rely on a rollback to go through
+		IsProtected:     control.IsProtected(snap, s.stack),
+		TakesQuestions:  isCompose && snap.Preview(s.stack) == nil,
+		Allow:           s.Allow,
+	}
 }
 
 func (s *submission) specs() rollout.Specs {
@@ -135,10 +162,11 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 	if err != nil {
 		return nil, err
 	}
-	if err := sub.check(ctx, snap); err != nil {
+	if err := sub.validate(ctx, snap); err != nil {
 		return nil, err
 	}
 
+	sub.caller = sub.describeCaller(snap)
 	sub.undoImagesByHand(snap)
 	if err := c.lookUpServices(ctx, m, sub); err != nil {
 		return nil, err
@@ -149,6 +177,7 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 	err = c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
 		made = new(*sub) // each attempt starts anew
 		made.Services, made.out.ID = slices.Clone(sub.Services), id
+		made.out.Findings, made.caller = slices.Clone(sub.out.Findings), sub.describeCaller(d.snapshot())
 		return d.submit(ctx, made)
 	})
 	switch {
@@ -168,16 +197,16 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 	made.warnOfMaintenance(snap) // only now, since the revision would keep the warning beyond the maintenance
 
 	seen := map[string]bool{}
-	made.out.Warnings = slices.DeleteFunc(made.out.Warnings, func(warning string) bool {
-		isRepeated := seen[warning]
-		seen[warning] = true
+	made.out.Findings = slices.DeleteFunc(made.out.Findings, func(f shoalapi.PlanFinding) bool {
+		isRepeated := seen[f.Text]
+		seen[f.Text] = true
 		return isRepeated
 	})
 	return &made.out, nil
 }
 
-// check refuses what no state of the stack would make acceptable.
-func (s *submission) check(ctx context.Context, snap *store.Snapshot) error {
+// validate refuses what no state of the stack would make acceptable.
+func (s *submission) validate(ctx context.Context, snap *store.Snapshot) error {
 	if err := roles.Require(ctx, roles.Deploy, s.stack); err != nil {
 		return err
 	}
@@ -226,7 +255,8 @@ func (s *submission) checkRestrictingLabels(snap *store.Snapshot, spec *swarm.Se
 func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*shoalapi.Submitted, error) {
 	for _, o := range slices.Backward(loadStack(snap, sub.stack).Outcomes) {
 		if o.ID == id || sub.PlannedOn != nil && o.Number == *sub.PlannedOn {
-			sub.out.Number, sub.out.ID, sub.out.Warnings = o.Number, o.ID, o.Warnings
+			sub.out.Number, sub.out.ID, sub.out.Findings = o.Number, o.ID, nil
+			sub.reportEach(check.StoredWarning, o.Warnings)
 			return &sub.out, nil
 		}
 	}
@@ -286,7 +316,7 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 
 	r, err := rehearsal.rehearse(ctx, sub)
 	if err != nil {
-		return sub.explainToOperator(d.snapshot(), err)
+		return sub.offerPrune(sub.explainToOperator(d.snapshot(), err))
 	}
 
 	if err := rehearsal.checkDoors(ctx, sub, before); err != nil {

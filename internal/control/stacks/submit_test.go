@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -68,6 +69,23 @@ func runningOnce(s *swarm.ServiceSpec) {
 }
 
 func readAsSwarm(s *swarm.ServiceSpec) { delete(s.Labels, cluster.LabelReading) }
+
+func textsOf(all []shoalapi.PlanFinding, severities ...shoalapi.Severity) (texts []string) {
+	for _, f := range shoalapi.FilterFindings(all, severities...) {
+		texts = append(texts, f.Text)
+	}
+	return texts
+}
+
+func notesOf(all []shoalapi.PlanFinding) []string { return textsOf(all, shoalapi.SeverityNote) }
+
+func warningsOf(all []shoalapi.PlanFinding) []string {
+	return textsOf(all, shoalapi.SeverityWarning, shoalapi.SeverityQuestion, shoalapi.SeverityRefusal)
+}
+
+func lossesOf(all []shoalapi.PlanFinding) []shoalapi.PlanFinding {
+	return slices.DeleteFunc(slices.Clone(all), func(f shoalapi.PlanFinding) bool { return !f.IsLoss() })
+}
 
 // pass lets time go by. Each round has a new leader.
 func (r stackRig) pass() {

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/transition"
 )
 
@@ -114,7 +115,7 @@ func (s *submission) checkPlatform(snap *store.Snapshot, spec *swarm.ServiceSpec
 	switch mismatch := control.DescribePlatformMismatch(snap, spec, old); {
 	case mismatch == "":
 	case s.RunsJobs, s.cause.GoesBack(), isScaledToZero(spec), spec.Mode.Global != nil && old == nil:
-		s.warn("%s", mismatch)
+		s.report(check.ImageLookup, "%s", mismatch)
 	default:
 		return refusal("%s", mismatch)
 	}
@@ -227,6 +228,7 @@ func (s *submission) skipRejectedImage(spec *swarm.ServiceSpec, old *cluster.Ser
 	if placement, had := spec.TaskTemplate.Placement, old.Spec.TaskTemplate.Placement; placement != nil && had != nil {
 		placement.Platforms = had.Platforms
 	}
-	s.warn("%s keeps its image: %s means %s, which was rolled back; push another, or deploy with --pull",
+	s.report(check.RejectedImage,
+		"%s keeps its image: %s means %s, which was rolled back; push another, or deploy with --pull",
 		spec.Name, tag, cluster.ShortDigest(digest))
 }

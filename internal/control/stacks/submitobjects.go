@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 )
@@ -123,7 +124,8 @@ func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.Crea
 		{"attachable", n.Spec.Attachable, r.Attachable},
 	} {
 		if setting.have != setting.want {
-			sub.warn("network %s keeps %s: %t, which cannot change in place: give the network a new name",
+			sub.report(check.NetworkSetting,
+				"network %s keeps %s: %t, which cannot change in place: give the network a new name",
 				r.Name, setting.key, setting.have)
 		}
 	}
@@ -153,7 +155,8 @@ func storeFile[Record cluster.Object, Spec any](
 
 	// Stored files still have the value from before a rotation. That must not block the change of another variable.
 	if _, isRetired := errors.AsType[*control.RetiredValueError](err); isRetired && sub.BasedOn != 0 {
-		sub.warn("%s %s keeps its rotated value, which its variable or the Compose file still lacks", kind, name)
+		sub.report(check.StoredVariables,
+			"%s %s keeps its rotated value, which its variable or the Compose file still lacks", kind, name)
 		return nil
 	}
 

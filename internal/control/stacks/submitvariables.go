@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/passwords"
 	"shoal.dev/shoal/internal/control/roles"
@@ -227,7 +228,8 @@ func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster
 	current, number := r.WithVariables, s.out.RolledBackTo
 	if current == nil || choosesOtherImages(current, revision) {
 		if len(names) > 0 {
-			s.warn("the services get the values that revision %d had for %s; the next deploy uses the stored values again",
+			s.report(check.StoredVariables,
+				"the services get the values that revision %d had for %s; the next deploy uses the stored values again",
 				number, text.ListSome(names, 10))
 		}
 		return
@@ -236,7 +238,8 @@ func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster
 	s.out.Actions = nil // findBaseVersions says which versions are restored
 	s.BasedOn, s.Variables, s.Secrets, s.Configs = number, current.Variables, current.Secrets, current.Configs
 	if len(names) > 0 {
-		s.warn("the rollback does not undo what was stored for %s after revision %d: to go back, use 'shoal env set'",
+		s.report(check.StoredVariables,
+			"the rollback does not undo what was stored for %s after revision %d: to go back, use 'shoal env set'",
 			text.ListSome(names, 10), number)
 	}
 
@@ -273,7 +276,8 @@ func (d draft) refreshSources(ctx context.Context, sub *submission, config *clus
 		return
 	case author.IsAdmin && nextAuthor != nil && !nextAuthor.IsAdmin:
 		if hasOtherFiles {
-			sub.warn("revision %d keeps the files that %s has deployed, so 'shoal env set' reads those and not yours",
+			sub.report(check.StoredVariables,
+				"revision %d keeps the files that %s has deployed, so 'shoal env set' reads those and not yours",
 				cluster.RevisionNumber(&config.Spec), cmp.Or(author.Name, "an admin"))
 		}
 		return

@@ -110,32 +110,41 @@ func newTransport(api client.APIClient) *http.Transport {
 func readRefusal(resp *http.Response) error {
 	defer resp.Body.Close()
 
-	var apiErr struct{ Message string }
+	var apiErr shoalapi.ErrorResponse
 	err := json.NewDecoder(io.LimitReader(resp.Body, MaxShortResponse)).Decode(&apiErr)
 	if err != nil || apiErr.Message == "" {
 		apiErr.Message = resp.Status
 	}
 
-	return responseError{apiErr.Message, resp.StatusCode}
+	return &responseError{apiErr.Message, resp.StatusCode, apiErr.Findings}
 }
 
 // responseError is a daemon's refusal. It matches the errdefs error of its status.
 type responseError struct {
-	message string
-	status  int
+	message  string
+	status   int
+	findings []shoalapi.PlanFinding
 }
 
-func (e responseError) Error() string { return "Error response from daemon: " + e.message }
-func (e responseError) Unwrap() error { return errhttp.ToNative(e.status) }
+func (e *responseError) Error() string { return "Error response from daemon: " + e.message }
+func (e *responseError) Unwrap() error { return errhttp.ToNative(e.status) }
 
 // WithoutPreamble returns a daemon's refusal in only its own words, and any other error as it is.
 func WithoutPreamble(err error) error {
-	if refusal, ok := errors.AsType[responseError](err); ok {
+	if refusal, ok := errors.AsType[*responseError](err); ok {
 		return bareError{refusal}
 	}
 	return err
 }
 
-type bareError struct{ responseError }
+type bareError struct{ *responseError }
 
 func (e bareError) Error() string { return e.message }
+
+// FindingsOf returns the findings for which the daemon has refused a request, if err is such a refusal.
+func FindingsOf(err error) []shoalapi.PlanFinding {
+	if refusal, ok := errors.AsType[bareError](WithoutPreamble(err)); ok {
+		return refusal.findings
+	}
+	return nil
+}

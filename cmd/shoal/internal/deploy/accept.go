@@ -40,19 +40,20 @@ func (d *Deployment) preflight(
 	}
 
 	refusal := try()
-	if refusal == nil || d.opts.Ask == nil || d.opts.ListsLosses {
+	if d.opts.Ask == nil || findAcceptance(daemon.FindingsOf(refusal)) == "" {
 		return planned, changes, ok, refusal
 	}
 
+	// The admin decides on the changes, which only a plan that is not refused lists.
 	d.opts.ListsLosses = true
 	listErr := try()
 	d.opts.ListsLosses = false
-	if listErr != nil || findAcceptance(planned.Losses) == "" {
+	if listErr != nil || findAcceptance(planned.Findings) == "" {
 		return planned, nil, false, refusal
 	}
 
 	dryrun.PrintChanges(ctx, d.cli.Out(), changes, dryrun.Planned)
-	if err := d.askToAccept(ctx, planned.Losses); err != nil {
+	if err := d.askToAccept(ctx, planned.Findings); err != nil {
 		return planned, nil, false, err
 	}
 
@@ -61,8 +62,8 @@ func (d *Deployment) preflight(
 }
 
 // findAcceptance returns the value of --allow that some losses lack to accept the operators' inputs, or "".
-func findAcceptance(losses []shoalapi.Loss) string {
-	kinds := listKinds(losses, shoalapi.LossRefused)
+func findAcceptance(losses []shoalapi.PlanFinding) string {
+	kinds := shoalapi.ListAllowValues(losses, shoalapi.SeverityRefusal)
 	if i := slices.IndexFunc(kinds, shoalapi.IsAcceptance); i >= 0 {
 		return kinds[i]
 	}
@@ -70,11 +71,11 @@ func findAcceptance(losses []shoalapi.Loss) string {
 }
 
 // askToAccept names the operators' inputs among some losses, and allows them if the user agrees.
-func (d *Deployment) askToAccept(ctx context.Context, losses []shoalapi.Loss) error {
+func (d *Deployment) askToAccept(ctx context.Context, losses []shoalapi.PlanFinding) error {
 	kind := findAcceptance(losses)
 	for _, loss := range losses {
-		if loss.Kind == kind {
-			d.progress.Printf("%s", progress.Wrap(daemon.Printable("- "+loss.Text+": "+loss.Advice), "  "))
+		if loss.Remedy.Allow == kind {
+			d.progress.Printf("%s", progress.Wrap(daemon.Printable("- "+loss.Text+": "+loss.Remedy.Text), "  "))
 		}
 	}
 

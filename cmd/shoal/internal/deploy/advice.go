@@ -70,7 +70,7 @@ func (r *rollout) advise(stack shoalapi.Stack, stuck []serviceView) string {
 	}
 
 	for _, choice := range f.listChoices(way) {
-		var refused []shoalapi.Loss
+		var refused []shoalapi.PlanFinding
 		if r.listRefused != nil {
 			refused = r.listRefused(choice, stack)
 		}

@@ -83,7 +83,7 @@ func (d *Deployment) Compare(ctx context.Context, number int) ([]shoalapi.DryRun
 
 	return d.cli.DryRun(ctx, func() error {
 		result, err := d.submitRollback(ctx, shoalapi.Rollback{To: number, IsExact: true})
-		d.printWarnings(result.Warnings)
+		d.printFindings(result.Findings)
 		return err
 	})
 }
@@ -110,7 +110,7 @@ func (d *Deployment) send(ctx context.Context, submit func(context.Context) (sho
 		}
 
 		d.showHandChanges(d.submitted.ChangesByHand)
-		d.printWarnings(d.submitted.Warnings)
+		d.printFindings(d.submitted.Findings)
 		if d.isDryRun {
 			d.printStages(d.cli.Cli.Err(), d.submitted.Stages)
 		}
@@ -154,7 +154,10 @@ func (d *Deployment) submit(ctx context.Context, p purpose) (result shoalapi.Sub
 	}
 
 	result.Actions = append(stored, result.Actions...)
-	result.Warnings = append(result.Warnings, d.findIdleSettings(sub)...)
+	for _, warning := range d.findIdleSettings(sub) {
+		finding := shoalapi.PlanFinding{Severity: shoalapi.SeverityWarning, Text: warning}
+		result.Findings = append(result.Findings, finding)
+	}
 	return result, nil
 }
 

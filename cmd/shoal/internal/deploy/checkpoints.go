@@ -21,7 +21,10 @@ func (d *Deployment) showPlanNotes(planned shoalapi.Submitted) {
 		return
 	}
 
-	lines := slices.Clone(planned.PlanNotes)
+	var lines []string
+	for _, note := range shoalapi.FilterFindings(planned.Findings, shoalapi.SeverityNote) {
+		lines = append(lines, note.Text)
+	}
 	for _, revision := range planned.EvictedCheckpoints {
 		lines = append(lines, fmt.Sprintf("The checkpoint of revision %d makes room for the new one.", revision))
 	}

@@ -3,23 +3,8 @@ package deploy
 import (
 	"context"
 	"net/url"
-	"slices"
 	"strings"
-
-	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
-
-// ListRefusedKinds returns the values of --allow with which a deploy would pass the safety checks. It returns nil if
-// they refuse nothing, if no value would help, or if the deploy fails for another reason.
-func ListRefusedKinds(ctx context.Context, cli *dryrun.Cli, opts Options) []string {
-	losses, err := planLosses(ctx, cli, opts)
-	kinds := listKinds(losses, shoalapi.LossRefused)
-	if err != nil || slices.Contains(kinds, "") {
-		return nil
-	}
-	return kinds
-}
 
 // FindSiteAddress returns the URL that best stands for the deployed stack, or "" if it has none. HTTPS comes before
 // HTTP, a host name of the reverse proxy before a published port, and then the shortest URL wins.

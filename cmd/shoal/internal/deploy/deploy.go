@@ -329,9 +329,9 @@ func (d *Deployment) suggestPrune(err error) error {
 		return err
 	}
 
-	for _, name := range d.leftovers() {
-		if strings.Contains(err.Error(), d.current[name].ID) {
-			return fmt.Errorf("%w\n%s is not part of this deploy: --prune removes it", err, name)
+	for _, f := range daemon.FindingsOf(err) {
+		if r := f.Remedy; r.Action == shoalapi.ActionPrune && len(r.Targets) > 0 {
+			return fmt.Errorf("%w\n%s is not part of this deploy: --prune removes it", err, r.Targets[0])
 		}
 	}
 	return err

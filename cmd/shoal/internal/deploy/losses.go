@@ -15,12 +15,10 @@ var errNoPlan = errors.New("the swarm could not make a plan")
 
 // confirmLosses states what a plan takes away. If the swarm wants a question and there is a user to ask, it returns an
 // error unless they agree.
-func (d *Deployment) confirmLosses(ctx context.Context, losses []shoalapi.Loss) error {
-	for _, loss := range losses {
-		d.printWarnings([]string{loss.Text})
-	}
+func (d *Deployment) confirmLosses(ctx context.Context, findings []shoalapi.PlanFinding) error {
+	d.printFindings(listLosses(findings))
 
-	kinds := listKinds(losses, shoalapi.LossAsks)
+	kinds := shoalapi.ListAllowValues(findings, shoalapi.SeverityQuestion)
 	if len(kinds) == 0 || d.opts.Ask == nil {
 		return nil
 	}
@@ -29,6 +27,10 @@ func (d *Deployment) confirmLosses(ctx context.Context, losses []shoalapi.Loss) 
 		return err
 	}
 	return errors.New("nothing was changed: to skip the question, add --allow " + strings.Join(kinds, ","))
+}
+
+func listLosses(findings []shoalapi.PlanFinding) []shoalapi.PlanFinding {
+	return slices.DeleteFunc(slices.Clone(findings), func(f shoalapi.PlanFinding) bool { return !f.IsLoss() })
 }
 
 // planForUser is [Deployment.preflight] for a plan whose losses may need the user's answer. It fails if the swarm
@@ -46,18 +48,6 @@ func (d *Deployment) planForUser(
 		err = fmt.Errorf("%w, so nothing was changed: repeat the command", errNoPlan)
 	}
 	return planned, changes, ok, err
-}
-
-// listKinds returns the sorted kinds of the losses with a verdict.
-func listKinds(losses []shoalapi.Loss, verdict shoalapi.LossVerdict) (kinds []string) {
-	for _, loss := range losses {
-		if loss.Verdict == verdict {
-			kinds = append(kinds, loss.Kind)
-		}
-	}
-
-	slices.Sort(kinds)
-	return slices.Compact(kinds)
 }
 
 // confirmRollback shows the plan of a rollback and asks about its losses, before anything changes. It fixes the target
@@ -78,10 +68,10 @@ func (d *Deployment) confirmRollback(ctx context.Context, request *shoalapi.Roll
 	request.To = planned.RolledBackTo
 	d.showTarget(planned)
 	d.showPlanNotes(planned)
-	if len(listKinds(planned.Losses, shoalapi.LossAsks)) > 0 { // the answer may depend on them
+	if len(shoalapi.ListAllowValues(planned.Findings, shoalapi.SeverityQuestion)) > 0 { // the answer may depend on them
 		d.showHandChanges(planned.ChangesByHand)
 	}
-	return d.confirmLosses(ctx, planned.Losses)
+	return d.confirmLosses(ctx, planned.Findings)
 }
 
 // showTarget prints the revision to which a rollback returns, once.
@@ -93,7 +83,7 @@ func (d *Deployment) showTarget(planned shoalapi.Submitted) {
 }
 
 // planLosses returns what a deploy with these options would take away. It builds nothing, and runs no secret's command.
-func planLosses(ctx context.Context, cli *dryrun.Cli, opts Options) (losses []shoalapi.Loss, err error) {
+func planLosses(ctx context.Context, cli *dryrun.Cli, opts Options) (losses []shoalapi.PlanFinding, err error) {
 	opts.ListsLosses, opts.IsQuiet = true, true
 	_, ok, err := cli.Preflight(ctx, func() error {
 		d := New(cli, opts)
@@ -102,7 +92,7 @@ func planLosses(ctx context.Context, cli *dryrun.Cli, opts Options) (losses []sh
 		}
 
 		planned, err := d.submit(ctx, forOutline)
-		losses = planned.Losses
+		losses = listLosses(planned.Findings)
 		return err
 	})
 	if err == nil && !ok {
@@ -132,11 +122,11 @@ func (d *Deployment) checkParent(ctx context.Context, opts Options) error {
 
 	for _, loss := range losses {
 		d.printWarnings([]string{"in a real deploy, " + loss.Text})
-		if loss.Kind == shoalapi.AllowData || loss.Kind == shoalapi.AllowNewPaths {
+		if loss.Remedy.Allow == shoalapi.AllowData || loss.Remedy.Allow == shoalapi.AllowNewPaths {
 			d.parentLosesData = true
 		}
 	}
-	if kinds := listKinds(losses, shoalapi.LossRefused); parent.IsProtected && len(kinds) > 0 {
+	if kinds := shoalapi.ListAllowValues(losses, shoalapi.SeverityRefusal); parent.IsProtected && len(kinds) > 0 {
 		flag := "--allow " + strings.Join(kinds, ",")
 		if kinds[0] == "" { // a leftover is in the way
 			flag = "--prune"

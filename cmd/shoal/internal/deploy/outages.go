@@ -104,7 +104,7 @@ func (r *rollout) announceOutage(s serviceView) {
 func (r *rollout) offerToEndWait() string {
 	way := wayOut{stack: r.stack, purpose: fmt.Sprintf("To stop that task, and return to revision %d", r.lastLive)}
 
-	var refused []shoalapi.Loss
+	var refused []shoalapi.PlanFinding
 	if r.listRefused != nil {
 		refused = r.listRefused(way, shoalapi.Stack{IsProtected: r.isProtected})
 	}

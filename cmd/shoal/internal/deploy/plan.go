@@ -102,7 +102,7 @@ func (d *Deployment) checkPlan(ctx context.Context) error {
 	}
 
 	d.showHandChanges(planned.ChangesByHand)
-	return d.confirmLosses(ctx, planned.Losses)
+	return d.confirmLosses(ctx, planned.Findings)
 }
 
 func (d *Deployment) showOutline(changes []shoalapi.DryRunChange, stages []shoalapi.Stage) {
@@ -134,7 +134,7 @@ func (d *Deployment) confirmPlan(ctx context.Context) error {
 		return d.confirmPlan(ctx)
 	}
 
-	d.printWarnings(planned.Warnings)
+	d.printFindings(planned.Findings)
 	dryrun.PrintChanges(ctx, d.cli.Out(), changes, dryrun.Planned)
 	if len(changes) == 0 {
 		d.showLimitations(planned)

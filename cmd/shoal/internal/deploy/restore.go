@@ -35,15 +35,15 @@ func (d *Deployment) Restore(ctx context.Context, request shoalapi.StackRestore,
 		return nil
 	}
 
-	if findAcceptance(plan.Losses) != "" && d.opts.Ask != nil {
-		if err := d.askToAccept(ctx, plan.Losses); err != nil {
+	if findAcceptance(plan.Findings) != "" && d.opts.Ask != nil {
+		if err := d.askToAccept(ctx, plan.Findings); err != nil {
 			return err
 		}
 		request.Allow = d.opts.Allow
 	}
 
 	request.OnlyPlans, request.Point, request.PlannedOn = false, plan.Point, &plan.PlannedOn
-	if len(plan.Uncovered) > 0 || len(listKinds(plan.Losses, shoalapi.LossRefused)) > 0 {
+	if len(plan.Uncovered) > 0 || len(shoalapi.ListAllowValues(plan.Findings, shoalapi.SeverityRefusal)) > 0 {
 		// The swarm words the refusal, and a dry run makes sure that nothing can begin without the question.
 		if err := d.tryRestore(ctx, request); err != nil {
 			return err
@@ -52,7 +52,7 @@ func (d *Deployment) Restore(ctx context.Context, request shoalapi.StackRestore,
 
 	printRestorePlan(d.cli.Cli.Out(), d.opts.Stack, plan, time.Now())
 	d.showHandChanges(plan.ChangesByHand)
-	d.printWarnings(plan.Warnings)
+	d.printFindings(plan.Findings)
 	if err := confirm(); err != nil {
 		return err
 	}

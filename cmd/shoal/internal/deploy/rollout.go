@@ -53,7 +53,9 @@ func (d *Deployment) Wait(ctx context.Context) error {
 
 		earlierCheckpoint: findNewestCheckpoint(d.state),
 
-		listRefused: func(way wayOut, s shoalapi.Stack) []shoalapi.Loss { return way.listRefused(ctx, d.cli, s) },
+		listRefused: func(way wayOut, s shoalapi.Stack) []shoalapi.PlanFinding {
+			return way.listRefused(ctx, d.cli, s)
+		},
 	}
 	if d.opts.ShowsProgress {
 		r.board = newBoard(ctx, d.cli, d.progress)
@@ -127,7 +129,7 @@ type rollout struct {
 	restarts        map[string]uint64 // the last ForceUpdate of each service, by ID
 
 	// listRefused, if set, is [wayOut.listRefused].
-	listRefused func(wayOut, shoalapi.Stack) []shoalapi.Loss
+	listRefused func(wayOut, shoalapi.Stack) []shoalapi.PlanFinding
 
 	// These are what the last look has seen.
 	outcome     cluster.Outcome

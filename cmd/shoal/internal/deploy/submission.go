@@ -45,9 +45,10 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		LoopbackPorts: d.opts.LoopbackPorts,
 		IsUnfinished:  p == forRefusals,
 		Commit:        d.opts.Commit,
-		Warnings:      d.Warnings(),
+		Warnings:      d.OwnWarnings(),
 	}
 	sub.Files, sub.Attachments = d.stack.Files()
+	sub.ExternalVolumes = d.stack.ExternalVolumes()
 	sub.ShowLimitations = d.chooseShowLimitations()
 	if d.preview.ID != "" { // the swarm makes its secrets
 		sub.Mark, sub.Secrets = d.preview.Mark, nil

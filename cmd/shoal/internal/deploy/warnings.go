@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // warningLog passes warnings on, and keeps them for the revision. Each write is one warning.
@@ -18,6 +19,8 @@ type warningLog struct {
 
 	mu    sync.Mutex
 	lines []string
+	// ofSwarm has those of the lines that are findings of a plan.
+	ofSwarm []string
 }
 
 // Write implements [io.Writer].
@@ -45,6 +48,29 @@ func (d *Deployment) Warnings() []string {
 	defer d.warnings.mu.Unlock()
 
 	return slices.Clone(d.warnings.lines)
+}
+
+// OwnWarnings is [Deployment.Warnings] without the findings of the swarm's plans.
+func (d *Deployment) OwnWarnings() []string {
+	d.warnings.mu.Lock()
+	defer d.warnings.mu.Unlock()
+
+	isOfSwarm := func(line string) bool { return slices.Contains(d.warnings.ofSwarm, line) }
+	return slices.DeleteFunc(slices.Clone(d.warnings.lines), isOfSwarm)
+}
+
+// printFindings prints the new findings of a plan as warnings. Notes and an operator's inputs have their own places.
+func (d *Deployment) printFindings(findings []shoalapi.PlanFinding) {
+	for _, f := range findings {
+		if f.Severity == shoalapi.SeverityNote || shoalapi.IsAcceptance(f.Remedy.Allow) {
+			continue
+		}
+
+		d.warnings.mu.Lock()
+		d.warnings.ofSwarm = append(d.warnings.ofSwarm, daemon.Printable(unwrapWarning(f.Text)))
+		d.warnings.mu.Unlock()
+		d.printWarnings([]string{f.Text})
+	}
 }
 
 // printWarnings prints those of the daemon's warnings that are new.

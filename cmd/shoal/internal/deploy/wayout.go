@@ -141,7 +141,7 @@ func wasLiveSince(stack shoalapi.Stack, revision int) bool {
 }
 
 // offer returns the lines that advise the rollback. Its command allows the losses that protection would refuse.
-func (w wayOut) offer(refused []shoalapi.Loss) string {
+func (w wayOut) offer(refused []shoalapi.PlanFinding) string {
 	command := advice.Command{"stack", "rollback"}
 	switch r := w.restore; {
 	case r == nil:
@@ -163,13 +163,13 @@ func (w wayOut) offer(refused []shoalapi.Loss) string {
 	}
 	note := progress.Wrap("The stack is protected. With --allow, you accept that "+text.ListSome(losses, 3)+".", "")
 
-	kinds := strings.Join(listKinds(refused, shoalapi.LossRefused), ",")
+	kinds := strings.Join(shoalapi.ListAllowValues(refused, shoalapi.SeverityRefusal), ",")
 	return note + "\n" + append(command, "--allow", kinds, w.stack).Offer(w.purpose)
 }
 
 // listRefused returns the losses of the rollback that the stack's protection refuses unless --allow names them. If it
 // cannot ask the swarm it returns none, and the command's own refusal will name them.
-func (w wayOut) listRefused(ctx context.Context, cli *dryrun.Cli, stack shoalapi.Stack) []shoalapi.Loss {
+func (w wayOut) listRefused(ctx context.Context, cli *dryrun.Cli, stack shoalapi.Stack) []shoalapi.PlanFinding {
 	if !stack.IsProtected {
 		return nil
 	}
@@ -177,23 +177,23 @@ func (w wayOut) listRefused(ctx context.Context, cli *dryrun.Cli, stack shoalapi
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
 	defer cancel()
 
-	var losses []shoalapi.Loss
+	var losses []shoalapi.PlanFinding
 	d := &Deployment{cli: cli, opts: Options{Stack: w.stack}}
 	if w.restore != nil {
 		request := *w.restore
 		request.OnlyPlans = true
 		plan, _ := d.postRestore(ctx, request)
-		losses = plan.Losses
+		losses = plan.Findings
 	} else {
 		_, _, _ = cli.Preflight(ctx, func() error {
 			planned, err := d.post(ctx, shoalapi.PathStackRollback, shoalapi.Rollback{ListsLosses: true})
-			losses = planned.Losses
+			losses = planned.Findings
 			return err
 		})
 	}
 
 	// What an operator has stored, an admin must see and accept in the command itself.
-	return slices.DeleteFunc(losses, func(l shoalapi.Loss) bool {
-		return l.Verdict != shoalapi.LossRefused || !slices.Contains(shoalapi.LossKinds, l.Kind)
+	return slices.DeleteFunc(losses, func(l shoalapi.PlanFinding) bool {
+		return l.Severity != shoalapi.SeverityRefusal || !slices.Contains(shoalapi.LossKinds, l.Remedy.Allow)
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/git"
@@ -170,8 +171,9 @@ func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy, gitUR
 
 	c.report(shoalapi.ChildReport{Digest: digest, MissingVariables: c.missingVariables})
 	if err := obey(ctx, d, <-c.orders); err != nil {
-		if errdefs.IsInvalidArgument(err) { // as the swarm's refusals are
-			c.needsAllow = deploy.ListRefusedKinds(ctx, c.cli, opts)
+		values := shoalapi.ListAllowValues(daemon.FindingsOf(err), shoalapi.SeverityRefusal)
+		if !slices.Contains(values, "") { // otherwise no value of --allow helps
+			c.needsAllow = values
 		}
 		return err
 	}
@@ -299,8 +301,8 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 		c.report(shoalapi.ChildReport{
 			Applied:  true,
 			Revision: done.ID,
-			Warnings: append(d.Warnings(), d.DescribeHandChanges()...),
-			Losses:   done.Losses,
+			Warnings: append(d.OwnWarnings(), d.DescribeHandChanges()...),
+			Findings: done.Findings,
 
 			OpenDatabases: done.OpenDatabases,
 		})

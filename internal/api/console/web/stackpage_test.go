@@ -31,10 +31,13 @@ func (v inventory) variable(i int) wire.VariableRow {
 
 func testLosses(t *testing.T, s *fakeServer, p *browser.Page) {
 	s.update(func(st *state) {
-		st.preview.Losses = []shoalapi.Loss{
-			{Kind: shoalapi.AllowRoutes, Text: "shop.example.org disappears", Verdict: shoalapi.LossAsks},
-			{Kind: shoalapi.AllowData, Text: "/data gets another volume", Verdict: shoalapi.LossRefused},
-			{Kind: shoalapi.AllowSecrets, Text: "the key changes", Verdict: shoalapi.LossWarns},
+		loss := func(allow, text string, severity shoalapi.Severity) shoalapi.PlanFinding {
+			return shoalapi.PlanFinding{Severity: severity, Text: text, Remedy: shoalapi.Remedy{Allow: allow}}
+		}
+		st.preview.Losses = []shoalapi.PlanFinding{
+			loss(shoalapi.AllowRoutes, "shop.example.org disappears", shoalapi.SeverityQuestion),
+			loss(shoalapi.AllowData, "/data gets another volume", shoalapi.SeverityRefusal),
+			loss(shoalapi.AllowSecrets, "the key changes", shoalapi.SeverityWarning),
 		}
 	})
 

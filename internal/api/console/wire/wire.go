@@ -114,8 +114,8 @@ type Preview struct {
 	Changes  []Change // empty if nothing would change
 	Warnings []string
 	Basis    string // identifies the changes and the state that they start from
-	// Losses lists what the change takes away. Input.Allow must name the kind of each that is not just a warning.
-	Losses []shoalapi.Loss `json:",omitempty"`
+	// Losses lists what the change takes away. Input.Allow must accept each that is not just a warning.
+	Losses []shoalapi.PlanFinding `json:",omitempty"`
 	// OpenDatabases lists the ports that the change opens to anyone, unless Input.LoopbackPorts names them.
 	OpenDatabases []shoalapi.OpenDatabase `json:",omitempty"`
 	// Restore is set for restore-stack and rollback-with-data.

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/moby/moby/api/types"
-	"github.com/moby/moby/api/types/common"
 
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -68,7 +67,7 @@ func Build(operations []httpapi.Operation, options Options) (map[string]any, err
 func (b *schemaBuilder) describeComponents() object {
 	failure := b.describeBody(httpapi.Body{
 		MediaType: types.MediaTypeJSON,
-		Type:      reflect.TypeFor[common.ErrorResponse](),
+		Type:      reflect.TypeFor[shoalapi.ErrorResponse](),
 	})
 	failure["description"] = "An error, with one of Docker's status codes"
 

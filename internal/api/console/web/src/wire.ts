@@ -501,13 +501,6 @@ export interface LogSummary {
   Missing?: LogMissing[] | null;
 }
 
-export interface Loss {
-  Kind?: string;
-  Text: string;
-  Advice?: string;
-  Verdict: string;
-}
-
 export interface ManualStep {
   Action: string;
   Names?: string[];
@@ -650,6 +643,13 @@ export interface People {
   Tokens?: TokenStatus[] | null;
 }
 
+export interface PlanFinding {
+  Code: string;
+  Severity: string;
+  Text: string;
+  Remedy?: Remedy;
+}
+
 export interface Policy {
   Spec: PolicySpec;
   Used: Amounts;
@@ -672,7 +672,7 @@ export interface Preview {
   Changes?: Change[] | null;
   Warnings?: string[] | null;
   Basis: string;
-  Losses?: Loss[];
+  Losses?: PlanFinding[];
   OpenDatabases?: OpenDatabase[];
   Restore?: RestorePreview;
 }
@@ -710,6 +710,13 @@ export interface ReceiverStatus {
   Delivery: Delivery;
   Queued: number;
   Warning?: string;
+}
+
+export interface Remedy {
+  Text?: string;
+  Allow?: string;
+  Action?: string;
+  Targets?: string[];
 }
 
 export interface RequestFigures {

@@ -49,7 +49,7 @@ export function usePlan(action: string) {
 
   const obstacle = useObstacle();
   const hasOpenQuestion = plan.preview?.Losses?.some(
-    (loss) => needsConsent(loss) && !plan.allowed?.includes(loss.Kind ?? ""),
+    (loss) => needsConsent(loss) && !plan.allowed?.includes(loss.Remedy?.Allow ?? ""),
   );
   const ready = Boolean(plan.preview?.Changes?.length) && !hasOpenQuestion && !plan.busy && !obstacle;
 

@@ -1,7 +1,7 @@
 // What a change takes away from a stack, as questions that the user must answer before it is applied.
 
 import { capitalize } from "../format";
-import type { Loss } from "../wire";
+import type { PlanFinding } from "../wire";
 import { Notice, Prose } from "./basics";
 
 const consents: Record<string, string> = {
@@ -19,10 +19,10 @@ const consents: Record<string, string> = {
 const describeConsent = (kind: string) =>
   kind.startsWith("accept-") ? "Let this take effect with my rights as an admin" : (consents[kind] ?? "Allow " + kind);
 
-export const needsConsent = (loss: Loss) => loss.Verdict !== "warning";
+export const needsConsent = (loss: PlanFinding) => loss.Severity !== "warning";
 
 interface LossesProps {
-  losses: Loss[];
+  losses: PlanFinding[];
   allowed: string[];
   onAllow: (kinds: string[]) => void;
 }
@@ -36,21 +36,21 @@ export function Losses({ losses, allowed, onAllow }: LossesProps) {
 
   return (
     <>
-      {[...new Set(losses.map((loss) => loss.Kind))].map((kind) => {
-        const group = losses.filter((loss) => loss.Kind === kind);
+      {[...new Set(losses.map((loss) => loss.Remedy?.Allow))].map((kind) => {
+        const group = losses.filter((loss) => loss.Remedy?.Allow === kind);
         const isQuestion = group.some(needsConsent);
         return (
-          <Notice key={kind} tone={group.some((loss) => loss.Verdict === "refused") ? "critical" : "warning"}>
-            {group.map(({ Text, Advice }) => (
+          <Notice key={kind} tone={group.some((loss) => loss.Severity === "refused") ? "critical" : "warning"}>
+            {group.map(({ Text, Remedy }) => (
               <>
                 <p>
                   <strong>
                     <Prose text={Text} />
                   </strong>
                 </p>
-                {Advice && (
+                {Remedy?.Text && (
                   <p>
-                    <Prose text={capitalize(Advice)} />
+                    <Prose text={capitalize(Remedy.Text)} />
                   </p>
                 )}
               </>

@@ -1,0 +1,66 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// Guide ends the refusal of a loss.
+const Guide = "Guide: shoal docs protect"
+
+// maxListed is how many findings one refusal states.
+const maxListed = 10
+
+// RefusalError is the error of a request that findings have refused. The API returns them beside the message.
+type RefusalError struct {
+	Err      error
+	Findings []shoalapi.PlanFinding
+}
+
+func (e *RefusalError) Error() string { return e.Err.Error() }
+func (e *RefusalError) Unwrap() error { return e.Err }
+
+// Refuse returns a [RefusalError] of the class FailedPrecondition.
+func Refuse(message string, refused []shoalapi.PlanFinding) error {
+	return &RefusalError{Err: errdefs.ErrFailedPrecondition.WithMessage(message), Findings: refused}
+}
+
+// RefuseLosses returns an error that states the refused findings of a change to a stack, or nil if there are none.
+// howToAllow is the sentence that --allow completes, or "" if the request has no such flag.
+func (c Caller) RefuseLosses(stack string, judged []shoalapi.PlanFinding, howToAllow string) error {
+	refused := shoalapi.FilterFindings(judged, refusal)
+	if len(refused) == 0 {
+		return nil
+	}
+
+	lines := []string{"a safety check refuses this change:", List(refused)}
+	if c.IsProtected {
+		lines[0] = "stack " + stack + " is protected, and refuses this change:"
+	}
+	if values := shoalapi.ListAllowValues(refused, refusal); howToAllow != "" && !slices.Contains(values, "") {
+		lines = append(lines, howToAllow+" --allow "+strings.Join(values, ","))
+	}
+	return Refuse(strings.Join(append(lines, Guide), "\n"), refused)
+}
+
+// List returns the lines of a refusal that state its findings, each with the text of its remedy.
+func List(refused []shoalapi.PlanFinding) string {
+	var lines []string
+	for _, f := range refused[:min(len(refused), maxListed)] {
+		lines = append(lines, wrap(f.Text+":", "- "), wrap(f.Remedy.Text, "  "))
+	}
+	if more := len(refused) - maxListed; more > 0 {
+		lines = append(lines, fmt.Sprintf("- and %d more", more))
+	}
+	return strings.Join(lines, "\n")
+}
+
+func wrap(sentence, indent string) string {
+	return text.Fill(strings.SplitAfter(text.Printable(sentence), " "), indent, "  ")
+}
