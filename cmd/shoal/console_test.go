@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -150,7 +151,7 @@ func TestConsoleKeepsToTheGuards(t *testing.T) {
 	c.expect("actions/deploy/preview", edit("pg", "x"), `"Severity":"refused"`, "would write to volume shop_data")
 
 	emptied := edit("db", "")
-	emptied.Basis = c.expect("actions/deploy/preview", emptied, `"Kind":"empty-values"`, "loses the value of PW")
+	emptied.Basis = c.expect("actions/deploy/preview", emptied, `"Allow":"empty-values"`, "loses the value of PW")
 	c.expect("actions/deploy", emptied, `"Status":400`, "you have not allowed")
 	emptied.Allow = []string{"empty-values"}
 	c.expect("actions/deploy", emptied, `{"Message":`)
@@ -185,7 +186,7 @@ func TestConsoleAsksAnAdminAboutAnOperatorsInputs(t *testing.T) {
 	edit.Basis = plan.Basis
 	admin.expect("actions/deploy", edit, `"Status":400`, "you have not allowed")
 
-	edit.Allow = []string{plan.Losses[0].Remedy.Allow}
+	edit.Allow = []string{shoalapi.FilterFindings(plan.Findings, shoalapi.SeverityRefusal, shoalapi.SeverityQuestion)[0].Remedy.Allow}
 	admin.expect("actions/deploy", edit, `{"Message":`)
 }
 
@@ -222,4 +223,18 @@ func TestConsoleStoresTheValuesOfANewStack(t *testing.T) {
 	edit := newDatabaseStack("")
 	edit.IsNew, edit.Revision = false, 1
 	c.expect("actions/deploy/preview", edit, `"Changes":[]`)
+}
+
+func TestConsoleNamesTheServicesThatAnEditKeeps(t *testing.T) {
+	c := newOperatorConsole(t)
+	edit := func(services string) *wire.Input {
+		return &wire.Input{Target: "shop", Files: []wire.File{{Name: "compose.yaml", Text: "services: " + services}}}
+	}
+
+	c.apply("deploy", edit("{web: {image: 'web:1'}, api: {image: 'api:1'}}"))
+	shorter := edit("{web: {image: 'web:1'}}")
+	c.expect("actions/deploy/preview", shorter, "kept: shop_api", `"Remedy":{"Action":"prune","Targets":["shop_api"]}`)
+
+	shorter.Prune = true
+	c.apply("deploy", shorter, `"Action":"remove","Name":"shop_api"`)
 }

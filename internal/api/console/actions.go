@@ -57,8 +57,8 @@ func allActions() map[string]action {
 		"rollback-stack": {roles.Deploy, findStack, rollBackStack, previewed},
 		"remove-stack":   {roles.Operate, findStack, removeStack, previewed},
 		"protect-stack":  {roles.Deploy, findStack, protectStack, direct},
-		"rotate-secret":  {roles.Operate, findSecret, rotate("secret", shoalapi.PathSecretRotate), previewed},
-		"rotate-config":  {roles.Operate, findConfig, rotate("config", shoalapi.PathConfigRotate), previewed},
+		"rotate-secret":  {roles.Operate, findSecret, rotateSecret, previewed},
+		"rotate-config":  {roles.Operate, findConfig, rotateConfig, previewed},
 
 		"begin-maintenance": {roles.Operate, findStack, beginMaintenance, direct},
 		"end-maintenance":   {roles.Operate, findStack, endMaintenance, direct},

@@ -207,6 +207,31 @@ func TestRotationReadsAsOneChange(t *testing.T) {
 	}
 }
 
+func TestRotationOfADatabasesPasswordAsks(t *testing.T) {
+	f := newFixture(t)
+	f.addDatabase()
+	secret := swarm.SecretSpec{Annotations: newSpec("shop_key").Annotations, Data: []byte("1")}
+	id := must(f.control.CreateSecret(t.Context(), secret))
+	edit(f, f.service("shop_db").ID, func(s *cluster.Service) {
+		file := &swarm.SecretReferenceFileTarget{Name: "key"}
+		ref := &swarm.SecretReference{SecretID: id, SecretName: "shop_key", File: file}
+		s.Spec.TaskTemplate.ContainerSpec.Secrets = []*swarm.SecretReference{ref}
+	})
+
+	in := wire.Input{Target: "shop_key", Data: "2"}
+	p := f.preview("rotate-secret", in)
+	var got []string
+	for _, finding := range p.Findings {
+		got = append(got, fmt.Sprint(finding.Code, " ", finding.Severity))
+	}
+	wantText(t, got, "[rotated-value warning changed-secret question]")
+
+	in.Basis = p.Basis
+	decode[wire.Error](t, f.post("admin", "rotate-secret", in), http.StatusBadRequest)
+	in.Allow = []string{shoalapi.AllowSecrets}
+	decode[wire.Outcome](t, f.post("admin", "rotate-secret", in), http.StatusOK)
+}
+
 func TestRotationOfTheEdgesConfigSaysWhatItOpens(t *testing.T) {
 	const file = "http: {middlewares: {staff: {basicAuth: {users: ['ann:{SHA}%s']}}}}"
 	const first, second = "qUqP5cyxm6YcTAhz05Hph5gvu9M=", "W6ph5Mm5Pz8GgiULbPgzG37mj9g="

@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"strings"
 
 	"shoal.dev/shoal/internal/api/child"
+	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/subprocess"
 )
@@ -39,12 +41,13 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	switch {
 	case last.Applied:
 		c.warnings = append(c.warnings, last.Warnings...)
-		c.findings, c.openDatabases = last.Findings, last.OpenDatabases
+		c.findings, c.openDatabases = append(c.findings, last.Findings...), last.OpenDatabases
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the change of the stack took longer than %s: check what state it is in", actionTimeout)
 	case last.Error != "": // a page is read from the top
-		return invalidArgument("%s", strings.TrimSpace(last.Error+"\n"+string(details)))
+		message := strings.TrimSpace(last.Error + "\n" + string(details))
+		return &wire.Error{Status: http.StatusBadRequest, Message: message, Findings: last.Findings}
 	}
 	return cmp.Or(err, errors.New("shoal on the manager has ended without a result"))
 }

@@ -111,7 +111,9 @@ func invalidArgument(format string, args ...any) error {
 
 func toWireError(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
-		return &wire.Error{Status: e.Status, Message: err.Error(), Preview: e.Preview}
+		described := *e
+		described.Message = err.Error()
+		return &described
 	}
 	return &wire.Error{Status: httpapi.StatusOf(err), Message: err.Error()}
 }

@@ -61,11 +61,10 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		return nil, err
 	}
 
-	warnings, losses := splitFindings(c.findings)
 	p := &wire.Preview{
 		Changes:  view.DescribeChanges(changes, c.base.Records, after),
-		Warnings: append(c.warnings, warnings...),
-		Losses:   losses,
+		Warnings: c.warnings,
+		Findings: slices.Clone(c.findings),
 
 		OpenDatabases: c.openDatabases,
 	}
@@ -75,24 +74,39 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		}
 	}
 	for _, open := range c.openDatabases { // the page asks about it instead
-		p.Warnings = slices.DeleteFunc(p.Warnings, func(w string) bool { return w == open.Warning() })
+		p.Findings = slices.DeleteFunc(p.Findings, func(f shoalapi.PlanFinding) bool { return f.Text == open.Warning() })
 	}
 
 	p.Basis, err = c.hashBasis(changes, p.Changes)
 	return p, err
 }
 
-// splitFindings returns the losses of a plan, which the page shows as questions, and the texts of its other warnings.
-func splitFindings(all []shoalapi.PlanFinding) (warnings []string, losses []shoalapi.PlanFinding) {
-	for _, f := range all {
-		switch {
-		case f.IsLoss():
-			losses = append(losses, f)
-		case f.Severity != shoalapi.SeverityNote:
-			warnings = append(warnings, f.Text)
+// ask adds a finding that the user must accept, by allowing its remedy's value.
+func (c *call) ask(code shoalapi.FindingCode, text string, remedy shoalapi.Remedy) {
+	f := shoalapi.PlanFinding{
+		Code:     code,
+		Severity: shoalapi.SeverityQuestion,
+		Text:     text,
+		Remedy:   remedy,
+	}
+	if slices.Contains(c.input.Allow, remedy.Allow) {
+		f.Severity = shoalapi.SeverityWarning
+	}
+	c.findings = append(c.findings, f)
+}
+
+// checkAccepted returns an error for the first finding that refuses an action, or still waits for the user's consent.
+// The user answers a question that has no value to allow by confirming the preview.
+func checkAccepted(findings []shoalapi.PlanFinding) error {
+	for _, f := range findings {
+		switch isOpen := f.Severity == shoalapi.SeverityRefusal || f.Severity == shoalapi.SeverityQuestion; {
+		case isOpen && f.Remedy.Allow != "":
+			return invalidArgument("nothing was applied, because you have not allowed this: %s", f.Text)
+		case f.Severity == shoalapi.SeverityRefusal:
+			return invalidArgument("nothing was applied: %s", f.Text)
 		}
 	}
-	return warnings, losses
+	return nil
 }
 
 // hashBasis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
@@ -100,9 +114,10 @@ func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Chang
 	input := c.input
 	input.Basis, input.Allow, input.LoopbackPorts = "", nil, nil // the user answers the questions after the preview
 	basis := []any{input}
-	_, losses := splitFindings(c.findings)
-	for _, loss := range losses {
-		basis = append(basis, loss.Text)
+	for _, f := range c.findings {
+		if f.IsLoss() {
+			basis = append(basis, f.Text)
+		}
 	}
 
 	versions := specVersions(c.base.Records)
@@ -119,6 +134,10 @@ func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Chang
 		basis = append(basis, change)
 	}
 
+	return hashJSON(basis)
+}
+
+func hashJSON(basis any) (string, error) {
 	hash := sha256.New()
 	err := json.NewEncoder(hash).Encode(basis)
 	return hex.EncodeToString(hash.Sum(nil)), err
@@ -138,10 +157,8 @@ func (c *call) confirm(ctx context.Context) error {
 		return c.refuseOutdated(p)
 	}
 
-	for _, loss := range p.Losses {
-		if loss.Severity != shoalapi.SeverityWarning {
-			return invalidArgument("nothing was applied, because you have not allowed this: %s", loss.Text)
-		}
+	if err := checkAccepted(p.Findings); err != nil {
+		return err
 	}
 
 	c.api.handler = &versionGuard{api: c.api, expected: specVersions(c.base.Records)}

@@ -60,11 +60,10 @@ func describeRestore(stack string, request shoalapi.StackRestore, plan *shoalapi
 		Effect: fmt.Sprintf("Goes back to revision %d. All its services stop while the data is swapped.", plan.Revision),
 	}
 
-	warnings, losses := splitFindings(plan.Findings)
 	return &wire.Preview{
 		Changes:  []wire.Change{change},
-		Warnings: append(warnings, plan.Notes...),
-		Losses:   losses,
+		Warnings: plan.Notes,
+		Findings: plan.Findings,
 		Basis:    fmt.Sprintf("%s %d %q %q", plan.Point, plan.PlannedOn, request.Keep, request.Empty),
 		Restore:  &wire.RestorePreview{Volumes: plan.Volumes, Uncovered: plan.Uncovered, NextSteps: plan.NextSteps},
 	}

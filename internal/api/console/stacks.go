@@ -14,7 +14,11 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/lib/text"
 )
+
+// maxListedNames is how many volumes or variables a finding names.
+const maxListedNames = 5
 
 // findStack also accepts a stack that does not exist yet.
 func findStack(_ view.Reader, in *wire.Input) (target, error) {
@@ -48,6 +52,12 @@ func deployStack(ctx context.Context, c *call) (string, error) {
 		}
 	}
 
+	if c.isDryRun && in.IsNew {
+		if err := c.checkKeptData(ctx); err != nil {
+			return "", err
+		}
+	}
+
 	err := c.editStack(ctx, shoalapi.StackEdit{
 		Files:             in.Files,
 		Attachments:       in.Attachments,
@@ -62,6 +72,41 @@ func (c *call) checkNameIsFree() error {
 	_, followsGit := store.Get[*cluster.Follow](c.base.Records, c.target.name)
 	if followsGit || len(c.base.Records.StackServices(c.target.name)) > 0 {
 		return errdefs.ErrConflict.WithMessage("stack " + c.target.name + " already exists: choose another name")
+	}
+	return nil
+}
+
+// checkKeptData tells the user of New stack about the data that a removed stack of that name has left. It asks before a
+// stored variable gets another value, because a database keeps the password with which it was created.
+func (c *call) checkKeptData(ctx context.Context) error {
+	volumes := c.server.newReader(ctx, c.base).ListKeptVolumes(c.target.name)
+	if len(volumes) == 0 {
+		return nil
+	}
+
+	names := text.ListSome(volumes, maxListedNames)
+	c.findings = append(c.findings, shoalapi.PlanFinding{
+		Code:     "kept-data",
+		Severity: shoalapi.SeverityWarning,
+		Text:     "An earlier stack of this name has left data in " + names + ". A service that mounts it gets that data.",
+		Remedy:   shoalapi.Remedy{Text: "To start empty, choose another name."},
+	})
+
+	now, err := c.api.fetchValues(ctx, c.target.name)
+	if err != nil {
+		return err
+	}
+
+	var replaced []string
+	for _, old := range c.base.Records.VariablesForDeploy(c.target.name).Variables {
+		if v, _ := now.Find(old.VariableID); v.Value != old.Value {
+			replaced = append(replaced, old.String())
+		}
+	}
+	if len(replaced) > 0 {
+		c.ask("replaced-variables",
+			fmt.Sprintf("The data in %s may need the stored value of %s.", names, text.ListSome(replaced, maxListedNames)),
+			shoalapi.Remedy{Text: "To keep a stored value, remove its line from the variables.", Allow: shoalapi.AllowInputs})
 	}
 	return nil
 }
@@ -101,19 +146,36 @@ func findConfig(r view.Reader, in *wire.Input) (target, error) {
 	return target{c.ID, c.Spec.Name, c.Spec.Labels[cluster.LabelStack]}, nil
 }
 
-// rotate returns the action that gives a "secret" or a "config" new content.
-func rotate(kind string, pattern shoalapi.Pattern) func(context.Context, *call) (string, error) {
-	return func(ctx context.Context, c *call) (string, error) {
-		var rotation shoalapi.Rotation
-		request := shoalapi.RotateRequest{Data: []byte(c.input.Data)}
-		err := c.api.do(ctx, http.MethodPost, pattern.For(c.target.id), request, &rotation)
-		c.warnings = append(c.warnings, rotation.Warnings...)
-
-		message := "Rotated " + kind + " " + c.target.name
-		if c.target.stack != "" {
-			message += ". The files of stack " + c.target.stack + " may still have the old value"
-		}
-
-		return message, err
+func rotateSecret(ctx context.Context, c *call) (string, error) {
+	rotation, err := c.rotate(ctx, "secret", shoalapi.PathSecretRotate)
+	if volumes := c.base.ListVolumesWithPasswords(rotation.Services); len(volumes) > 0 {
+		c.ask("changed-secret",
+			"The data in "+text.ListSome(volumes, maxListedNames)+" may need the old value, as a database keeps its password.",
+			shoalapi.Remedy{Text: "Change the password in the program too.", Allow: shoalapi.AllowSecrets})
 	}
+	return "Rotated secret " + c.target.name, err
+}
+
+func rotateConfig(ctx context.Context, c *call) (string, error) {
+	rotation, err := c.rotate(ctx, "config", shoalapi.PathConfigRotate)
+	c.warnings = append(c.warnings, rotation.Warnings...)
+	return "Rotated config " + c.target.name, err
+}
+
+// rotate gives a "secret" or a "config" new content.
+func (c *call) rotate(ctx context.Context, kind string, pattern shoalapi.Pattern) (shoalapi.Rotation, error) {
+	var rotation shoalapi.Rotation
+	request := shoalapi.RotateRequest{Data: []byte(c.input.Data)}
+	err := c.api.do(ctx, http.MethodPost, pattern.For(c.target.id), request, &rotation)
+
+	if c.target.stack != "" && rotation.Updated && !rotation.IsGenerated {
+		c.findings = append(c.findings, shoalapi.PlanFinding{
+			Code:     "rotated-value",
+			Severity: shoalapi.SeverityWarning,
+			Text:     "Shoal will refuse a deploy of " + c.target.stack + " that brings the old value back.",
+			Remedy: shoalapi.Remedy{Text: "If the " + kind + " comes from a variable or from the text of the Compose " +
+				"file, change it there instead. If it comes from a file, change that file too."},
+		})
+	}
+	return rotation, err
 }

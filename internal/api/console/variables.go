@@ -43,9 +43,12 @@ func (s *Server) fetchValues(ctx context.Context, r view.Reader, stack string) (
 	if err := checkSeesValues(r, stack); err != nil {
 		return nil, err
 	}
+	return s.engine().fetchValues(ctx, stack)
+}
 
+func (c engineClient) fetchValues(ctx context.Context, stack string) (*shoalapi.Variables, error) {
 	out := &shoalapi.Variables{}
-	return out, s.engine().do(ctx, http.MethodGet, shoalapi.PathStackVariables.For(stack)+"?values=1", nil, out)
+	return out, c.do(ctx, http.MethodGet, shoalapi.PathStackVariables.For(stack)+"?values=1", nil, out)
 }
 
 // checkSeesValues returns an error unless stack is a valid name, and the reader may see that stack's values.

@@ -99,6 +99,9 @@ type ChildJob struct {
 	Edit    *StackEdit `json:",omitempty"`
 }
 
+// ActionAcceptCorrections is the remedy of deploying with [StackEdit.AcceptCorrections].
+const ActionAcceptCorrections RemedyAction = "accept-corrections"
+
 // StackEdit asks for a stack's removal, its rollback, or else the deploy of files. The child reads none from the disk.
 type StackEdit struct {
 	Stack    string
@@ -167,7 +170,8 @@ type ChildReport struct {
 	Applied  bool     `json:",omitempty"`
 	Revision string   `json:",omitempty"`
 	Warnings []string `json:",omitempty"`
-	// Findings and OpenDatabases go with Applied, for an edit. Its Warnings are then only the child's own.
+	// Findings and OpenDatabases go with Applied, for an edit. Its Warnings are then only the child's own. With
+	// Error, Findings has the causes of the edit's refusal.
 	Findings      []PlanFinding  `json:",omitempty"`
 	OpenDatabases []OpenDatabase `json:",omitempty"`
 	// Converged and Error end a deploy.

@@ -3,7 +3,6 @@ package deploy
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -46,12 +45,18 @@ func (d *Deployment) checkCorrections(ctx context.Context) error {
 		return nil
 	}
 
-	return errors.New("nothing was deployed: the Docker CLI or an early Shoal misread variables or\n" +
+	return &CorrectionsError{Text: "nothing was deployed: the Docker CLI or an early Shoal misread variables or\n" +
 		"merged files of stack " + d.stack.Name + ", and the correct reading changes:\n  " +
 		strings.Join(lines, "\n  ") + "\n" +
-		"Data may depend on the deployed values, as a database does on its password.\n" +
-		"To see both values, run 'shoal deploy --dry-run --accept-corrections'.\n" +
-		"Then write the deployed ones into the files, or deploy once with that flag.")
+		"Data may depend on the deployed values, as a database does on its password."}
+}
+
+// CorrectionsError refuses a deploy that needs [Options.AcceptsCorrections]. Its Text names no flag.
+type CorrectionsError struct{ Text string }
+
+func (e *CorrectionsError) Error() string {
+	return e.Text + "\nTo see both values, run 'shoal deploy --dry-run --accept-corrections'.\n" +
+		"Then write the deployed ones into the files, or deploy once with that flag."
 }
 
 // comparison holds the two readings of a stack's files, and what is deployed.

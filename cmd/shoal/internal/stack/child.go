@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path"
 	"runtime/debug"
@@ -19,10 +20,12 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/git"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -40,6 +43,8 @@ type child struct {
 	gaps   git.Gaps
 	// See [cluster.FollowAttempt].
 	missingVariables, needsAllow []string
+	// causes are the findings that have refused an edit.
+	causes []shoalapi.PlanFinding
 
 	mu      sync.Mutex
 	reports *json.Encoder
@@ -125,6 +130,7 @@ func (c *child) reportFailure(err error) {
 			IsTransient:      errdefs.IsUnavailable(err),
 			MissingVariables: c.missingVariables,
 			NeedsAllow:       c.needsAllow,
+			Findings:         c.causes,
 		})
 	}
 }
@@ -281,6 +287,7 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 	opts.Compose = (&compose.Bundle{Files: job.Files, Attachments: job.Attachments}).Options()
 	opts.ListsLosses, opts.LoopbackPorts = job.ListsLosses, job.LoopbackPorts
 
+	var kept []shoalapi.PlanFinding
 	d := deploy.New(c.cli, opts)
 	switch {
 	case job.Remove:
@@ -294,18 +301,58 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 	default:
 		err = d.Start(cmd.Context())
 		d.Detach()
+		if err == nil && job.ListsLosses && !job.Prune { // only a preview shows findings
+			kept, err = c.findKeptServices(cmd.Context(), d.Stack())
+		}
+	}
+	if err != nil {
+		c.causes = findCauses(err)
+		return err
 	}
 
-	if err == nil {
-		done := d.Submitted()
-		c.report(shoalapi.ChildReport{
-			Applied:  true,
-			Revision: done.ID,
-			Warnings: append(d.OwnWarnings(), d.DescribeHandChanges()...),
-			Findings: done.Findings,
+	done := d.Submitted()
+	c.report(shoalapi.ChildReport{
+		Applied:  true,
+		Revision: done.ID,
+		Warnings: append(d.OwnWarnings(), d.DescribeHandChanges()...),
+		Findings: append(done.Findings, kept...),
 
-			OpenDatabases: done.OpenDatabases,
-		})
+		OpenDatabases: done.OpenDatabases,
+	})
+	return nil
+}
+
+// findKeptServices returns a finding if the stack has services that its files lack. Whoever deletes a service in the
+// editor expects it to go.
+func (c *child) findKeptServices(ctx context.Context, stack *compose.Stack) ([]shoalapi.PlanFinding, error) {
+	services, err := deployed.Services(ctx, c.cli.Client(), stack.Name)
+	for _, s := range stack.Services {
+		delete(services, s.Name)
 	}
-	return err
+	if err != nil || len(services) == 0 {
+		return nil, err
+	}
+
+	names := slices.Sorted(maps.Keys(services))
+	return []shoalapi.PlanFinding{{
+		Code:     "kept-services",
+		Severity: shoalapi.SeverityWarning,
+		Text:     "Not part of this deploy, and kept: " + text.List(names) + ".",
+		Remedy:   shoalapi.Remedy{Action: shoalapi.ActionPrune, Targets: names},
+	}}, nil
+}
+
+// findCauses returns the findings behind a refusal, whose remedies the console offers in place of flags.
+func findCauses(err error) []shoalapi.PlanFinding {
+	misread, isMisread := errors.AsType[*deploy.CorrectionsError](err)
+	if !isMisread {
+		return daemon.FindingsOf(err)
+	}
+
+	return []shoalapi.PlanFinding{{
+		Code:     "behavior-changes",
+		Severity: shoalapi.SeverityRefusal,
+		Text:     misread.Text,
+		Remedy:   shoalapi.Remedy{Action: shoalapi.ActionAcceptCorrections},
+	}}
 }

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/passwords"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -73,6 +74,14 @@ func (r Reader) ListKeptVolumes(stack string) (names []string) {
 		}
 	}
 	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// ListVolumesWithPasswords returns the names of the volumes whose data may keep the passwords of these services.
+func (s *Swarm) ListVolumesWithPasswords(serviceIDs []string) (names []string) {
+	for _, v := range passwords.ListVolumesOf(s.Records, serviceIDs) {
+		names = append(names, v.Name)
+	}
 	return slices.Compact(names)
 }
 

@@ -39,6 +39,7 @@ func TestBehavior(t *testing.T) {
 		"git":              testGit,
 		"config":           testConfig,
 		"losses":           testLosses,
+		"remedies":         testRemedies,
 		"open databases":   testOpenDatabases,
 		"restore":          testRestore,
 		"maintenance":      testMaintenance,

@@ -34,7 +34,7 @@ func testLosses(t *testing.T, s *fakeServer, p *browser.Page) {
 		loss := func(allow, text string, severity shoalapi.Severity) shoalapi.PlanFinding {
 			return shoalapi.PlanFinding{Severity: severity, Text: text, Remedy: shoalapi.Remedy{Allow: allow}}
 		}
-		st.preview.Losses = []shoalapi.PlanFinding{
+		st.preview.Findings = []shoalapi.PlanFinding{
 			loss(shoalapi.AllowRoutes, "shop.example.org disappears", shoalapi.SeverityQuestion),
 			loss(shoalapi.AllowData, "/data gets another volume", shoalapi.SeverityRefusal),
 			loss(shoalapi.AllowSecrets, "the key changes", shoalapi.SeverityWarning),
@@ -257,4 +257,36 @@ func testDrainingNode(_ *testing.T, s *fakeServer, p *browser.Page) {
 	p.Press("node1")
 	p.See("Do not switch it off yet", "shop_data", "shop_db")
 	p.Audit()
+}
+
+func testRemedies(t *testing.T, s *fakeServer, p *browser.Page) {
+	setFinding := func(severity shoalapi.Severity, text string, action shoalapi.RemedyAction) {
+		remedy := shoalapi.Remedy{Action: action, Targets: []string{"shop"}}
+		s.update(func(st *state) {
+			st.preview.Findings = []shoalapi.PlanFinding{{Severity: severity, Text: text, Remedy: remedy}}
+		})
+	}
+
+	setFinding(shoalapi.SeverityRefusal, "stack shop is protected", shoalapi.ActionUnprotect)
+	p.Visit("#/stack/shop")
+	p.Press("Roll back to revision 11")
+	p.SeeIn("dialog", "stack shop is protected")
+	p.Until(`document.querySelector("dialog .primary").ariaDisabled === "true"`)
+	p.Audit()
+
+	// A remedy plans again.
+	setFinding(shoalapi.SeverityWarning, "shop_old is kept", shoalapi.ActionPrune)
+	p.Press("Unprotect shop")
+	p.SeeIn("dialog", "shop_old is kept")
+
+	p.Press("Cancel", "Edit", "Show changes", "Remove these services", "Deploy this change")
+	p.See("Deploys")
+	wantApplied(t, s, wire.Input{Target: "shop"}, wire.Input{
+		Target:      "shop",
+		Basis:       "first",
+		Revision:    12,
+		Prune:       true,
+		Files:       []wire.File{{Name: "shop.yaml", Text: composeFile}},
+		Attachments: []wire.File{},
+	})
 }

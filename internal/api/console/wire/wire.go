@@ -34,6 +34,8 @@ type Error struct {
 	Message string `json:"message"` // spelled as in the Engine API
 	// Preview comes with status 409 if what an action would do has changed since its preview. Nothing was applied.
 	Preview *Preview `json:",omitempty"`
+	// Findings are the causes of a refusal, if it has any. The page shows them in place of the message.
+	Findings []shoalapi.PlanFinding `json:",omitempty"`
 }
 
 func (e *Error) Error() string { return e.Message }
@@ -75,7 +77,7 @@ type Input struct {
 	IsNew       bool   `json:",omitempty"` // deploy: refuse the name of a stack that exists
 	// AcceptCorrections is --accept-corrections (deploy).
 	AcceptCorrections bool `json:",omitempty"`
-	// Allow names the kinds of loss that the user has accepted (deploy, rollback-stack, change-variables, sync-stack).
+	// Allow has the values of the remedies that the user has accepted (sync-stack, and each action with findings).
 	Allow   []string `json:",omitempty"`
 	Commit  string   `json:",omitempty"` // sync-stack: the commit that Allow is for
 	Protect bool     `json:",omitempty"` // protect-stack
@@ -114,8 +116,8 @@ type Preview struct {
 	Changes  []Change // empty if nothing would change
 	Warnings []string
 	Basis    string // identifies the changes and the state that they start from
-	// Losses lists what the change takes away. Input.Allow must accept each that is not just a warning.
-	Losses []shoalapi.PlanFinding `json:",omitempty"`
+	// Findings are those of the plan. Input.Allow must have the value of each question and refusal that has one.
+	Findings []shoalapi.PlanFinding `json:",omitempty"`
 	// OpenDatabases lists the ports that the change opens to anyone, unless Input.LoopbackPorts names them.
 	OpenDatabases []shoalapi.OpenDatabase `json:",omitempty"`
 	// Restore is set for restore-stack and rollback-with-data.

@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { storedCell, useCell, visible } from "./cell";
-import type { Preview } from "./wire";
+import type { PlanFinding, Preview } from "./wire";
 
 const readTimeout = 30_000;
 const writeTimeout = 300_000;
@@ -19,6 +19,7 @@ export class Failure extends Error {
     message: string,
     public status = 0,
     public preview?: Preview | null,
+    public findings?: PlanFinding[],
   ) {
     super(message);
   }
@@ -44,6 +45,7 @@ async function request(path: string, init: RequestInit): Promise<Response> {
     body.message ?? `The server responded with status ${response.status}.`,
     response.status,
     body.Preview,
+    body.Findings,
   );
 }
 

@@ -318,6 +318,7 @@ export interface Error {
   Status: number;
   message: string;
   Preview?: Preview;
+  Findings?: PlanFinding[];
 }
 
 export interface Explanation {
@@ -672,7 +673,7 @@ export interface Preview {
   Changes?: Change[] | null;
   Warnings?: string[] | null;
   Basis: string;
-  Losses?: PlanFinding[];
+  Findings?: PlanFinding[];
   OpenDatabases?: OpenDatabase[];
   Restore?: RestorePreview;
 }

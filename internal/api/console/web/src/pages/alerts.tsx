@@ -1,11 +1,11 @@
 import { asFailure } from "../api";
 import { dateTime, duration } from "../format";
 import { useView } from "../live";
-import { perform } from "../parts/action";
 import { formatSpan, ReceiverDialog, RuleDialog, SilenceDialog } from "../parts/alertforms";
 import { Ago, Badge, Empty, Loaded, Notice, Page, Prose, Section } from "../parts/basics";
 import { DialogButton, showToast } from "../parts/dialog";
 import { FormDialog } from "../parts/form";
+import { perform } from "../parts/perform";
 import { type Column, Table } from "../parts/table";
 import { link } from "../router";
 import type { AlertRuleStatus, Alerts, AlertStatus, ReceiverStatus, Silence } from "../wire";

@@ -1,9 +1,9 @@
 // The page that creates a stack from a Git repository. The stack's own page then asks for whatever is missing.
 
-import { perform } from "../parts/action";
 import { Page } from "../parts/basics";
 import { Field, Form, TextField, type Values } from "../parts/form";
 import { GitFields, readGitFields } from "../parts/gitform";
+import { perform } from "../parts/perform";
 import { link, navigate } from "../router";
 
 const sources = { edit: "Compose file", connect: "Git repository" };

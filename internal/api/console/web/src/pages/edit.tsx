@@ -7,6 +7,7 @@ import { PlanView, usePlan } from "../parts/action";
 import { ErrorNotice, Loaded, Notice, Page, Prose, Section } from "../parts/basics";
 import { Diff } from "../parts/diff";
 import { Editor } from "../parts/editor";
+import { RemedyButton } from "../parts/findings";
 import { Field, TextField } from "../parts/form";
 import { displayName } from "../parts/variables";
 import { link, navigate, useParams } from "../router";
@@ -230,6 +231,15 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
     plan.discard();
   }
 
+  /** Returns the control of a remedy that changes the draft, and plans again. */
+  function offer(text: string, changes: Partial<Draft>) {
+    function accept() {
+      update(changes);
+      plan.request(() => toInput({ ...draft, ...changes }, !name));
+    }
+    return () => <RemedyButton text={text} onClick={accept} />;
+  }
+
   async function deploy() {
     const address = location.hash;
     if (overtaken || !(await plan.apply())) return;
@@ -285,8 +295,14 @@ function Workbench({ name, view, source }: { name: string; view: string; source:
             }
           >
             <Diffs from={filesOf(draft.base)} to={draft.files} />
-            <PlanView plan={plan} />
-            {(draft.acceptCorrections || plan.error?.message.includes("--accept-corrections")) && (
+            <PlanView
+              plan={plan}
+              controls={{
+                prune: offer("Remove these services", { prune: true }),
+                "accept-corrections": offer("Show the behavior changes", { acceptCorrections: true }),
+              }}
+            />
+            {draft.acceptCorrections && (
               <label class="check">
                 <input
                   type="checkbox"

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { bytes, compareText, cores, integer, matches, sum } from "../format";
 import { useView } from "../live";
-import { type Action, ActionButtons, perform } from "../parts/action";
+import { type Action, ActionButtons } from "../parts/action";
 import { Badge, Empty, ErrorNotice, Filter, Loaded, Page, Section, toneOf } from "../parts/basics";
 import { DeploysSection } from "../parts/deploys";
 import { DialogButton } from "../parts/dialog";
@@ -9,6 +9,7 @@ import { Diff } from "../parts/diff";
 import { FollowSection } from "../parts/follow";
 import { FormDialog, TextField } from "../parts/form";
 import { MaintenanceButton, MaintenanceNotice } from "../parts/maintenance";
+import { perform } from "../parts/perform";
 import { PolicySection } from "../parts/policy";
 import { PreviewsSection } from "../parts/previews";
 import { Problems } from "../parts/problems";

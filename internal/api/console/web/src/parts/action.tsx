@@ -3,13 +3,13 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { asFailure, Failure, post } from "../api";
 import { useObstacle } from "../live";
-import type { Change, Input, Outcome, Preview } from "../wire";
+import type { Change, Input, Preview } from "../wire";
 import { type Children, ErrorNotice, Notice, Prose } from "./basics";
 import { closeDialog, Dialog, openDialog, showToast } from "./dialog";
+import { type Controls, needsConsent, PlanFindings } from "./findings";
 import { readForm, type Values } from "./form";
-import { Losses, needsConsent } from "./losses";
 import { listLoopbackPorts, OpenDatabases } from "./opendatabases";
-import { RevocationDialog } from "./revocation";
+import { perform } from "./perform";
 
 const typingPause = 300;
 
@@ -18,17 +18,10 @@ interface Plan {
   preview?: Preview | null;
   error?: Failure;
   busy?: boolean;
-  /** The kinds of loss that the user has accepted in this preview. */
+  /** The values of the remedies that the user has accepted in this preview. */
   allowed?: string[];
   /** The databases' ports that the user wants open to anyone. */
   opened?: string[];
-}
-
-/** Applies an action and reports its outcome. */
-export async function perform(action: string, input: Partial<Input>) {
-  const { Message, Revocation } = await post<Outcome>("actions/" + action, input);
-  if (Revocation) openDialog(<RevocationDialog message={Message} {...Revocation} />);
-  else showToast(Message);
 }
 
 function describeApplyError(error: Failure): Failure {
@@ -48,8 +41,8 @@ export function usePlan(action: string) {
   useEffect(() => () => latest.current.abort(), []);
 
   const obstacle = useObstacle();
-  const hasOpenQuestion = plan.preview?.Losses?.some(
-    (loss) => needsConsent(loss) && !plan.allowed?.includes(loss.Remedy?.Allow ?? ""),
+  const hasOpenQuestion = plan.preview?.Findings?.some(
+    (f) => needsConsent(f) && !plan.allowed?.includes(f.Remedy?.Allow ?? ""),
   );
   const ready = Boolean(plan.preview?.Changes?.length) && !hasOpenQuestion && !plan.busy && !obstacle;
 
@@ -76,11 +69,12 @@ export function usePlan(action: string) {
 
   async function request(makeInput: () => Input) {
     const finish = begin({});
+    let input: Input | undefined;
     try {
-      const input = makeInput();
+      input = makeInput();
       finish({ input, preview: await post<Preview>(`actions/${action}/preview`, input, latest.current.signal) });
     } catch (error) {
-      finish({ error: asFailure(error) });
+      finish({ input, error: asFailure(error) });
     }
   }
 
@@ -137,15 +131,30 @@ export function Changes({ list }: { list?: Change[] | null }) {
 }
 
 export function PlanView({
-  plan: { preview, error, busy, obstacle, allowed = [], allow, opened = [], open },
+  plan: { input, preview, error, busy, obstacle, allowed, allow, opened = [], open, request },
+  stack = input?.Target ?? "",
+  controls,
 }: {
   plan: ReturnType<typeof usePlan>;
+  stack?: string;
+  controls?: Controls;
 }) {
+  // A refusal that comes without a plan cannot be allowed, so its message has to say what else to do.
+  const causes = error?.findings?.every((f) => !f.Remedy?.Allow) ? error.findings : undefined;
+  const findings = causes ?? preview?.Findings ?? [];
+
   return (
     <div class="column" aria-live="polite">
       {obstacle && <Notice tone="warning">{obstacle}</Notice>}
-      <ErrorNotice error={error} />
-      <Losses losses={preview?.Losses ?? []} allowed={allowed} onAllow={allow} />
+      {!causes && <ErrorNotice error={error} />}
+      <PlanFindings
+        findings={findings}
+        stack={stack}
+        allowed={allowed}
+        onAllow={allow}
+        onChange={() => request(() => input!)}
+        controls={controls}
+      />
       <OpenDatabases databases={preview?.OpenDatabases ?? []} opened={opened} onOpen={open} />
       {preview?.Warnings?.map((text) => (
         <Notice tone="warning">
@@ -153,7 +162,9 @@ export function PlanView({
         </Notice>
       ))}
       <Changes list={preview?.Changes} />
-      {preview && !preview.Changes?.length && <p class="muted">This changes nothing.</p>}
+      {preview && !preview.Changes?.length && !findings.some(needsConsent) && (
+        <p class="muted">This changes nothing.</p>
+      )}
       {busy && <p class="muted">{preview ? "Applying…" : "Calculating the changes…"}</p>}
     </div>
   );
@@ -165,14 +176,16 @@ export interface Action {
   verb: string;
   title: string;
   target: string;
+  /** The stack of the target, unless that is one itself. */
+  stack?: string;
   danger?: boolean;
   fields?: Children;
   /** Turns the values of the fields into arguments, or throws a Failure. */
   read?: (values: Values) => Partial<Input>;
-  onDone?: () => void;
+  onDone?: (preview: Preview) => void;
 }
 
-function ActionDialog({ name, verb, title, target, danger, fields, read, onDone }: Action) {
+function ActionDialog({ name, verb, title, target, stack, danger, fields, read, onDone }: Action) {
   const plan = usePlan(name);
   const form = useRef<HTMLFormElement>(null);
   const [edits, setEdits] = useState(0);
@@ -195,14 +208,14 @@ function ActionDialog({ name, verb, title, target, danger, fields, read, onDone 
     if (!applied || !form.current) return;
 
     closeDialog();
-    onDone?.();
+    onDone?.(plan.preview!);
   }
 
   return (
     <Dialog title={title}>
       <form ref={form} class="column" onInput={edit} onSubmit={submit}>
         {fields}
-        <PlanView plan={plan} />
+        <PlanView plan={plan} stack={stack} />
         <div class="controls end">
           <button type="button" onClick={closeDialog}>
             Cancel

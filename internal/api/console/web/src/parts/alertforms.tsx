@@ -4,8 +4,8 @@ import { useState } from "preact/hooks";
 import { Failure } from "../api";
 import { parseDuration } from "../time";
 import type { AlertRuleSpec, AlertRuleStatus, AlertStatus } from "../wire";
-import { perform } from "./action";
 import { Choice, Field, FormDialog, type Values } from "./form";
+import { perform } from "./perform";
 
 /** Returns a duration of Go, in nanoseconds, as text that parseSpan reads back. */
 export function formatSpan(ns: number): string {

@@ -3,10 +3,10 @@
 import { get, useLoaded } from "../api";
 import { bytes, dateTime, type Maybe } from "../format";
 import type { VolumeBackups, VolumeRow } from "../wire";
-import { perform } from "./action";
 import { ErrorNotice, Notice } from "./basics";
 import { Dialog, DialogButton } from "./dialog";
 import { Choice, FormDialog } from "./form";
+import { perform } from "./perform";
 
 function RestoreDialog({ ID, Name, Home, Epoch, Backup }: VolumeRow) {
   const title = "Restore " + Name;

@@ -4,10 +4,11 @@ import { useRef } from "preact/hooks";
 import { capitalize, duration, integer, latency, type Maybe, share } from "../format";
 import { usePolledView, useView } from "../live";
 import type { CanaryProgress, Service, VerdictSide } from "../wire";
-import { type Action, ActionButtons, perform } from "./action";
+import { type Action, ActionButtons } from "./action";
 import { ErrorNotice, Meter, Notice, Prose, Section } from "./basics";
 import { DialogButton } from "./dialog";
 import { FormDialog } from "./form";
+import { perform } from "./perform";
 import { ErrorShare } from "./requests";
 import { type Column, Table } from "./table";
 

@@ -2,12 +2,13 @@
 
 import { get, useLoaded } from "../api";
 import type { Attempt, Commit, DeployKey, Follow, FollowResult, Stack } from "../wire";
-import { ActionButtons, perform } from "./action";
+import { ActionButtons } from "./action";
 import { Ago, Badge, Command, ErrorNotice, Facts, Notice, Prose, Section } from "./basics";
 import { BuildLog } from "./buildlog";
 import { Dialog, DialogButton } from "./dialog";
 import { Form, FormDialog } from "./form";
 import { GitFields, gitHosts, isHTTPS, readGitFields } from "./gitform";
+import { perform } from "./perform";
 import { type Column, Table } from "./table";
 import { missingVariablesAction } from "./variables";
 

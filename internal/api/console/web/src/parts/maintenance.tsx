@@ -3,10 +3,10 @@
 import { useState } from "preact/hooks";
 import { dateTime } from "../format";
 import type { Stack } from "../wire";
-import { perform } from "./action";
 import { Notice } from "./basics";
 import { DialogButton } from "./dialog";
 import { Choice, Field, FormDialog, TextField, type Values } from "./form";
+import { perform } from "./perform";
 
 const listAddresses = (stack: Stack) =>
   (stack.Maintenance?.Allow ?? []).map((subnet) => subnet.replace(/^([\d.]+)\/32$|\/128$/, "$1")).join(", ");

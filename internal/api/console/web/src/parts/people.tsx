@@ -5,10 +5,10 @@ import { post } from "../api";
 import { dateTime, duration } from "../format";
 import { now, useStatus, useView } from "../live";
 import type { AccountStatus, Outcome, People as PeopleView, TokenStatus } from "../wire";
-import { perform } from "./action";
 import { Ago, Badge, type Children, Command, Empty, ErrorNotice, Facts, Notice, Section } from "./basics";
 import { Dialog, DialogButton } from "./dialog";
 import { Field, Form, FormDialog, type Values } from "./form";
+import { perform } from "./perform";
 import { type Column, Table } from "./table";
 
 function RolesField({ initial }: { initial?: string }) {

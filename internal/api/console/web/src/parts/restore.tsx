@@ -112,8 +112,9 @@ function PlanDialog({ action, title, verb, input }: PlanProps) {
   );
 }
 
-export function RollBackWithDataButton({ stack, point }: { stack: string; point: string }) {
-  const title = `Roll back with data to ${point}`;
+/** Without a restore point, the stack goes one step back. */
+export function RollBackWithDataButton({ stack, point }: { stack: string; point?: string }) {
+  const title = point ? `Roll back with data to ${point}` : "Roll back with data instead";
   const verb = "Roll back with data";
   return (
     <DialogButton text={verb} label={title}>
