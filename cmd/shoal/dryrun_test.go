@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/volume"
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"shoal.dev/shoal/compat/transcript"
@@ -46,6 +47,10 @@ func serveToySwarm(e *testscript.Env) (sock string, ctl *control.Control, err er
 
 func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 	eng, sw := apitest.NewEngine(), apitest.NewSwarm(apitest.Manager)
+	if m, err := ctl.ActiveManager(); err == nil { // all nodes share the one engine
+		m.ListVolumes = func(ctx context.Context, _ string) ([]volume.Volume, error) { return eng.Volumes(ctx, nil) }
+	}
+
 	runs := serverdryrun.New(serverdryrun.Config{Control: ctl, Host: func() []network.Inspect { return nil }})
 	return runs.Wrap(httpapi.New(httpapi.Config{
 		Containers: eng,

@@ -10,7 +10,7 @@
 //
 // It finds and shows only what package visible lets the person in the context see (lookup.go).
 //
-// It contacts other nodes only through [Manager.DescribeImage] and [Manager.DockerPorts]. Reads are as fresh as
+// It contacts other nodes only through the functions of its [Manager], such as DescribeImage. Reads are as fresh as
 // [Manager.ReadBarrier] makes them. Writes run on the leader, to which the daemon forwards them.
 package control
 
@@ -24,6 +24,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
@@ -63,8 +64,8 @@ type Manager struct {
 	GatewayRoutes func() ([]netip.Prefix, error)
 	// CheckNetworkName returns an error if one of this host's own networks has the name. It may be nil.
 	CheckNetworkName func(name string) error
-	// HasVolume reports whether this host has a volume of that name. It may be nil.
-	HasVolume func(ctx context.Context, name string) bool
+	// ListVolumes returns the volumes on a node, whoever asks. It may be nil: deploys then look for none.
+	ListVolumes func(ctx context.Context, nodeID string) ([]volume.Volume, error)
 	// CheckFloating returns an error unless this host could hold a new floating address. It may be nil.
 	CheckFloating func(netip.Addr) error
 	// Migrations is needed only while an upgrade is unfinished.

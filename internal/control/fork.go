@@ -54,7 +54,7 @@ func (c *Control) WithStore(m *Manager, records *store.Store) (*Control, *Manage
 		PullImage:        m.PullImage,
 		DockerPorts:      m.DockerPorts,
 		CheckNetworkName: m.CheckNetworkName,
-		HasVolume:        m.HasVolume,
+		ListVolumes:      m.ListVolumes,
 		isFork:           m.isFork,
 		isDeploy:         true,
 	})

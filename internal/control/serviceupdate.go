@@ -270,7 +270,13 @@ func (m *Manager) updateService(
 			return err
 		}
 
-		warnings = append(warnings, warnChangedVolumes(&old.Spec, &s.Spec)...)
+		if !m.isDeploy { // a deploy checks all its services at once
+			changed, err := checkVolumeOptionsOf(tx.Snapshot, s, old, opts)
+			if err != nil {
+				return cmp.Or(checkRole(ctx, tx.Snapshot, store.Event{Kind: s.Kind(), Old: old, New: s}), err)
+			}
+			warnings = append(warnings, changed...)
+		}
 		if !opts.isDeploy {
 			for _, loss := range findGainedOutboundAccess(tx.Snapshot, s, old) {
 				warnings = append(warnings, loss.Text+": "+loss.Advice)

@@ -57,7 +57,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		GatewayRoutes:    n.machine.GatewayRoutes,
 		SingleNodeCause:  n.machine.SingleNodeCause,
 		CheckNetworkName: networkBackend{node: n}.checkSwarmName,
-		HasVolume:        n.hasVolume,
+		ListVolumes:      n.listVolumesOn,
 		Places:           swarmPlaces{n},
 		Cloud:            n.cloud,
 		Floating:         n.machine.Floating,
@@ -110,9 +110,4 @@ func (m *member) saveHasLog() error {
 
 	m.state.HasLog = true
 	return nil
-}
-
-func (n *localNode) hasVolume(ctx context.Context, name string) bool {
-	_, err := n.engine.InspectVolume(ctx, name)
-	return err == nil
 }

@@ -63,3 +63,13 @@ const (
 	InMaintenance     code = "in-maintenance"     // the stack stays in maintenance
 	UncheckedPages    code = "unchecked-pages"    // a site has no health check
 )
+
+// The codes of what the nodes' volumes mean for a deploy.
+const (
+	MissingVolume        code = "missing-volume"         // no node has an external volume
+	ForeignVolume        code = "foreign-volume"         // an operator would get the data of another stack
+	AdoptedVolume        code = "adopted-volume"         // services start on the one node that has a volume
+	ScatteredVolume      code = "scattered-volume"       // several nodes have a volume, but not all
+	ChangedVolumeOptions code = "changed-volume-options" // a deployed volume would get another driver or options
+	OldVolumeOptions     code = "old-volume-options"     // a node keeps a volume with other options
+)

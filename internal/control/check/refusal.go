@@ -31,6 +31,24 @@ func Refuse(message string, refused []shoalapi.PlanFinding) error {
 	return &RefusalError{Err: errdefs.ErrFailedPrecondition.WithMessage(message), Findings: refused}
 }
 
+// RefuseFindings returns an error with a line for each refused finding, or nil if there are none.
+func RefuseFindings(judged []shoalapi.PlanFinding) error {
+	refused := shoalapi.FilterFindings(judged, refusal)
+	if len(refused) == 0 {
+		return nil
+	}
+
+	var lines []string
+	for _, f := range refused {
+		line := f.Text
+		if f.Remedy.Text != "" {
+			line += ": " + f.Remedy.Text
+		}
+		lines = append(lines, line)
+	}
+	return Refuse(strings.Join(lines, "\n"), refused)
+}
+
 // RefuseLosses returns an error that states the refused findings of a change to a stack, or nil if there are none.
 // howToAllow is the sentence that --allow completes, or "" if the request has no such flag.
 func (c Caller) RefuseLosses(stack string, judged []shoalapi.PlanFinding, howToAllow string) error {

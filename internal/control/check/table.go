@@ -112,4 +112,11 @@ var table = map[shoalapi.FindingCode]row{
 	SleepSetting:      {warning, warning, warning},
 	InMaintenance:     {warning, warning, warning},
 	UncheckedPages:    {note, note, note},
+
+	MissingVolume:        {refusal, refusal, refusal},
+	ForeignVolume:        {refusal, refusal, refusal},
+	AdoptedVolume:        {note, note, note},
+	ScatteredVolume:      {warning, warning, warning},
+	ChangedVolumeOptions: {refusal, refusal, refusal},
+	OldVolumeOptions:     {warning, warning, warning}, // it can be intended, and a rollback must go through
 }

@@ -16,6 +16,8 @@ type Deploy struct {
 	// Specs holds its services by name, and Generated names the secrets that get their first value.
 	Specs     map[string]swarm.ServiceSpec
 	Generated []string
+	// Adopted names the volumes with data that the swarm begins to track with the deploy.
+	Adopted []string
 	// HostHasVolume reports whether the manager's own host has a volume, as it does after it has left a swarm.
 	HostHasVolume func(name string) bool
 }
@@ -52,6 +54,10 @@ func (d Deploy) findEarlierData(snap *store.Snapshot, spec swarm.ServiceSpec) (v
 	for name, m := range homes.Mounts(homes.NextTask(&cluster.Service{Service: swarm.Service{Spec: spec}}, 1)) {
 		if m.ReadOnly || cluster.IsAnchor(name) || d.keepsPasswordsOf(snap, name) {
 			continue
+		}
+
+		if slices.Contains(d.Adopted, name) {
+			return name, true
 		}
 
 		for v := range snap.VolumesByName(name) {

@@ -40,11 +40,11 @@ func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
 		return
 	}
 
-	s.out.Findings = append(s.out.Findings, s.caller.Judge(shoalapi.PlanFinding{
+	s.add(shoalapi.PlanFinding{
 		Code:   check.UntestedData,
 		Text:   risk,
 		Remedy: shoalapi.Remedy{Allow: shoalapi.AllowData},
-	}))
+	})
 }
 
 // noteUndoneRevisions names those of the revisions after the target of which something is still in force.

@@ -69,8 +69,14 @@ type submission struct {
 	// unreadVolumes names the services whose images could not be asked for their volumes.
 	unreadVolumes []string
 
-	lookups map[string]control.Lookups // by service
-	out     shoalapi.Submitted
+	// adoptions lists the volumes on nodes that the swarm tracks from now on.
+	adoptions []cluster.VolumeRequest
+
+	// lookups, by service, and volumes hold what registries and nodes have said.
+	lookups map[string]control.Lookups
+	volumes volumeSearch
+
+	out shoalapi.Submitted
 }
 
 func (s *submission) act(format string, args ...any) {
@@ -85,7 +91,14 @@ func (s *submission) report(code shoalapi.FindingCode, format string, args ...an
 // reportEach adds a finding for each of the texts.
 func (s *submission) reportEach(code shoalapi.FindingCode, texts []string) {
 	for _, text := range texts {
-		s.out.Findings = append(s.out.Findings, s.caller.Judge(shoalapi.PlanFinding{Code: code, Text: text}))
+		s.add(shoalapi.PlanFinding{Code: code, Text: text})
+	}
+}
+
+// add judges findings, and adds them to the plan.
+func (s *submission) add(found ...shoalapi.PlanFinding) {
+	for _, f := range found {
+		s.out.Findings = append(s.out.Findings, s.caller.Judge(f))
 	}
 }
 
@@ -167,6 +180,7 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 	}
 
 	sub.caller = sub.describeCaller(snap)
+	sub.volumes = sub.searchVolumes(ctx, m, snap)
 	sub.undoImagesByHand(snap)
 	if err := c.lookUpServices(ctx, m, sub); err != nil {
 		return nil, err
@@ -319,6 +333,11 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return sub.offerPrune(sub.explainToOperator(d.snapshot(), err))
 	}
 
+	sub.adoptions, err = sub.planVolumes(ctx, before)
+	if err != nil {
+		return err
+	}
+
 	if err := rehearsal.checkDoors(ctx, sub, before); err != nil {
 		return err
 	}
@@ -369,6 +388,9 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		d.beginMoves(sub) // the dry run lists them, even if no service changes
 		sub.warnOfFailedLookups(before, nil)
 		_, _, err := revision.Config(sub.stack, 0)
+		return err
+	}
+	if err := d.adoptVolumes(ctx, sub.adoptions); err != nil {
 		return err
 	}
 	if err := d.reserve(ctx, sub, r, settled); err != nil {

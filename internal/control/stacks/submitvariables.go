@@ -143,7 +143,10 @@ func (d draft) findLockouts(ctx context.Context, sub *submission, before *store.
 	}
 
 	deploy := passwords.Deploy{Specs: sub.specs()}
-	deploy.HostHasVolume = func(name string) bool { return d.m.HasVolume != nil && d.m.HasVolume(ctx, name) }
+	deploy.HostHasVolume = func(name string) bool { return d.hostHasVolume(ctx, name) }
+	for _, adoption := range sub.adoptions {
+		deploy.Adopted = append(deploy.Adopted, adoption.Volume)
+	}
 	for _, spec := range sub.GeneratedSecrets {
 		_, exists := before.SecretByName(spec.Name)
 		if !exists && before.Variables(sub.stack, false).Secrets[spec.Name] == nil {

@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
@@ -126,8 +127,8 @@ type Config struct {
 	// GatewayRoutes and CheckNetworkName are as in [control.Manager].
 	GatewayRoutes    func() ([]netip.Prefix, error)
 	CheckNetworkName func(name string) error
-	// HasVolume is as in [control.Manager].
-	HasVolume func(ctx context.Context, name string) bool
+	// ListVolumes is as in [control.Manager].
+	ListVolumes func(ctx context.Context, nodeID string) ([]volume.Volume, error)
 	// Floating holds the swarm's floating addresses. It may be nil.
 	Floating floating.Host
 	// InspectDisk returns the state of the node's disk. It may be nil.
@@ -219,7 +220,7 @@ func Open(cfg Config) (*Manager, error) {
 		HostPrefixes:     cfg.Routed,
 		GatewayRoutes:    cfg.GatewayRoutes,
 		CheckNetworkName: cfg.CheckNetworkName,
-		HasVolume:        cfg.HasVolume,
+		ListVolumes:      cfg.ListVolumes,
 		DNS:              m.dns,
 		DescribeImage:    m.describeImage,
 		PullImage:        m.pullImage,

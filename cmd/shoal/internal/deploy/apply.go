@@ -24,11 +24,6 @@ const maxPlans = 3
 
 // Apply submits the stack. The swarm takes all of it or nothing.
 func (d *Deployment) Apply(ctx context.Context) error {
-	warnAboutOldVolumes(ctx, d.cli.Cli, d.warnings, d.stack) // a dry run's copy has no volumes
-	if err := d.adoptVolumes(ctx); err != nil {
-		return err
-	}
-
 	submit := func(ctx context.Context) (shoalapi.Submitted, error) {
 		if d.repeated != nil {
 			return *d.repeated, nil
@@ -51,7 +46,7 @@ func (d *Deployment) Apply(ctx context.Context) error {
 		} else {
 			d.progress.Printf("The stack was removed meanwhile: planning again.")
 		}
-		if err := runSteps(ctx, d.checkDeployed, d.checkPlan); err != nil {
+		if err := runSteps(ctx, d.checkCorrections, d.checkPlan); err != nil {
 			return err
 		}
 	}

@@ -60,8 +60,6 @@ type Deployment struct {
 	isNewPreview    bool
 	parentLosesData bool // see checkParent
 
-	adoptions []cluster.VolumeRequest // see adoptVolumes
-
 	noProject        error // applies unless the swarm names the files
 	missingVariables []string
 	mask             mask.Mask
@@ -135,15 +133,15 @@ func (d *Deployment) Submitted() shoalapi.Submitted { return d.submitted }
 
 // Load reads the files, and checks them against what is deployed. It changes nothing, but opens a preview.
 func (d *Deployment) Load(ctx context.Context) error {
-	return d.runMasked(ctx, d.findFiles, d.startFindingOrigin, d.openPreview, d.readFiles, d.fitPreview, d.checkDeployed,
-		d.scaleServices, d.recordMode, d.planCopies, d.selectServices, d.planOrphans, d.spareProfiles,
-		d.readPending, d.findIgnoredFiles, d.compareIgnoredInCopies)
+	return d.runMasked(ctx, d.findFiles, d.startFindingOrigin, d.openPreview, d.readFiles, d.fitPreview,
+		d.checkCorrections, d.scaleServices, d.recordMode, d.planCopies, d.selectServices, d.planOrphans,
+		d.spareProfiles, d.readPending, d.findIgnoredFiles, d.compareIgnoredInCopies)
 }
 
 // Plan completes the stack with what only the client can make, and shows what would change. It changes no service.
 func (d *Deployment) Plan(ctx context.Context) error {
 	return d.suggestPrune(d.runMasked(ctx, d.checkExternalNetworks, d.runSecretCommands, d.awaitData,
-		d.checkExternalVolumes, d.findImportedVolumes, d.buildImages, d.sendCopies, d.warnOfProductionValues,
+		d.buildImages, d.sendCopies, d.warnOfProductionValues,
 		d.warnOfSkippedMigrations, d.warnOfStaleEnvMounts, d.warnOfBalancerDelay, d.warnOfDeletedDigests,
 		d.checkPlan, d.suggestImport))
 }
@@ -282,14 +280,6 @@ func (d *Deployment) explainNoManager(ctx context.Context, err error) error {
 
 	return errors.New(`this node is not a swarm manager. ` +
 		`Use "shoal swarm init" or "shoal swarm join" to connect this node to swarm and try again`)
-}
-
-// checkDeployed refuses changes that would harm the data of the stack's services.
-func (d *Deployment) checkDeployed(ctx context.Context) error {
-	if err := d.checkCorrections(ctx); err != nil {
-		return err
-	}
-	return checkVolumes(d.current, d.stack.Services)
 }
 
 // leftovers returns the sorted names of the stack's services that are not part of this deploy.

@@ -207,9 +207,6 @@ func (d *Deployment) reread(ctx context.Context, stored shoalapi.Variables, chan
 	if err := d.checkBuildsKept(); err != nil {
 		return err
 	}
-	if err := checkVolumes(d.current, d.stack.Services); err != nil {
-		return err
-	}
 	return runSteps(ctx, d.fitPreview, d.scaleServices, d.recordMode, d.planCopies, d.compareIgnoredInCopies)
 }
 

@@ -1,0 +1,51 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/volume"
+)
+
+// maxVolumeList limits a node's list of volumes, in bytes. A volume takes a few hundred.
+const maxVolumeList = 32 << 20
+
+// listVolumesOn returns the volumes on a node, from its Engine API. It asks with the manager's own rights, and not with
+// those of the person in ctx.
+func (n *localNode) listVolumesOn(ctx context.Context, nodeID string) ([]volume.Volume, error) {
+	m := n.manager()
+	switch {
+	case m == nil:
+		return nil, errdefs.ErrUnavailable.WithMessage("this node is no longer a manager")
+	case nodeID == m.NodeID():
+		return n.engine.Volumes(ctx, nil)
+	}
+
+	transport, err := m.Reach(ctx, nodeID)
+	if err != nil {
+		return nil, err
+	}
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+enginePrefix+"/volumes", nil)
+	if err != nil {
+		return nil, err
+	}
+
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("listing the volumes of node %s: %s", nodeID, response.Status)
+	}
+
+	var list struct{ Volumes []volume.Volume }
+	err = json.NewDecoder(io.LimitReader(response.Body, maxVolumeList)).Decode(&list)
+	return list.Volumes, err
+}
