@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -19,24 +20,17 @@ import (
 // LevelPath returns the request for what a change by this client means for the swarm's upgrade.
 func LevelPath() string { return fmt.Sprint(shoalapi.PathLevel, "?needs=", cluster.Level) }
 
-// checkUpgrade calls [Options.CheckUpgrade] once. It must precede the first change.
-func (d *Deployment) checkUpgrade(ctx context.Context) error {
-	check := d.opts.CheckUpgrade
-	if check == nil {
+// checkUpgrade calls [Options.CheckUpgrade]. It must precede the first change.
+func checkUpgrade(ctx context.Context, opts Options) error {
+	if opts.CheckUpgrade == nil {
 		return nil
 	}
-
-	d.opts.CheckUpgrade = nil
-	return check(ctx)
+	return opts.CheckUpgrade(ctx)
 }
 
 // readAhead asks for all that an unchanged deploy reads. Each step still makes its own call, and reports its error.
-func (d *Deployment) readAhead(ctx context.Context) {
-	if d.isDryRun {
-		return
-	}
-
-	cli, api, stack := d.cli.Cli, d.cli.Client(), d.opts.Stack
+func readAhead(ctx context.Context, dryRunCLI *dryrun.Cli, stack string) {
+	cli, api := dryRunCLI.Cli, dryRunCLI.Client()
 	get := func(path string) func(context.Context) {
 		return func(ctx context.Context) {
 			_, _ = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, new(any))
@@ -57,31 +51,25 @@ func (d *Deployment) readAhead(ctx context.Context) {
 	)
 }
 
-// isAtRest reports whether the stack's services can be trusted to belong to its state, in whichever order both were read.
-func (d *Deployment) isAtRest() bool {
-	return deployed.Latest(d.state).State == cluster.RevisionLive
-}
-
 // tryRepeat submits the stack on the condition that it is what is live, which spares such a deploy its plan. Any other
-// outcome changes nothing.
-func (d *Deployment) tryRepeat(ctx context.Context) bool {
-	if !daemon.HasReadAhead(ctx) || d.hasLargeFiles() {
-		return false
+// outcome changes nothing, and returns nil.
+func (p Project) tryRepeat(ctx context.Context, c consent) *shoalapi.Submitted {
+	if !daemon.HasReadAhead(ctx) || hasLargeFiles(p.stack) {
+		return nil
 	}
 
-	result, err := d.submit(daemon.WithReadAhead(ctx), forRepeat) // keeps the answers in ctx
+	result, err := p.submit(daemon.WithReadAhead(ctx), forRepeat, c) // keeps the answers in ctx
 	if err != nil {
-		return false
+		return nil
 	}
 
 	// The wait can use what was read ahead, unless the stack has changed since.
-	ahead, _ := deployed.Current(ctx, d.cli, d.opts.Stack)
-	isLive := findOutcome(ahead.Stack, result.ID).State == cluster.RevisionLive
+	ahead, _ := deployed.Current(ctx, p.cli, p.opts.Stack)
+	isLive := deployed.FindOutcome(ahead.Stack, result.ID).State == cluster.RevisionLive
 	if !isLive || !maps.EqualFunc(ahead.Services, result.Versions, isSettledAt) {
 		daemon.DropReadAhead(ctx)
 	}
-	d.repeated = &result
-	return true
+	return &result
 }
 
 // isSettledAt reports whether a service was read at this version, and with all its tasks running.

@@ -10,25 +10,29 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/lib/text"
 )
+
+// maxListedPorts is how many ports a warning names. A range of ports can have thousands.
+const maxListedPorts = 6
 
 // protocols are those that the listener of a port on AWS's load balancer forwards.
 type protocols struct{ tcp, udp bool }
 
 // warnOfBalancerDelay names the ports that get a new target group on AWS. Their services are live minutes before the
 // load balancer uses that group.
-func (d *Deployment) warnOfBalancerDelay(ctx context.Context) error {
-	warnings := describeBalancerDelay(d.current, d.stack.Services)
-	if len(warnings) == 0 || cloudinfo.FromRows(daemon.ReadInfo(ctx, d.cli.Client()).SystemStatus).Balancer == "" {
-		return nil
+func warnOfBalancerDelay(ctx context.Context, s session, stack *compose.Stack, before deployed.Stack) {
+	warnings := describeBalancerDelay(before.Services, stack.Services)
+	if len(warnings) == 0 || cloudinfo.FromRows(daemon.ReadInfo(ctx, s.cli.Client()).SystemStatus).Balancer == "" {
+		return
 	}
 
 	for _, warning := range warnings {
-		fmt.Fprintln(d.warnings, "WARNING:", warning)
+		fmt.Fprintln(s.out.Err(), "WARNING:", warning)
 	}
-	return nil
 }
 
 // describeBalancerDelay returns the warnings for a deploy of specs over the current services, which are given by name.
@@ -88,7 +92,7 @@ func describePorts(ports []string) string {
 	switch {
 	case len(ports) == 1:
 		return "port " + ports[0]
-	case len(ports) > maxAddresses:
+	case len(ports) > maxListedPorts:
 		return fmt.Sprint(len(ports), " ports")
 	}
 	return "ports " + text.List(ports)

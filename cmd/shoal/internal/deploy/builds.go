@@ -11,46 +11,70 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// buildImages gives each service that is built its image.
-func (d *Deployment) buildImages(ctx context.Context) error {
-	secrets := d.stack.TakeBuildSecrets()
-	if err := d.chooseRegistryImages(ctx); err != nil {
+// Build makes the images that a deploy would, which then finds them. It changes no service.
+func Build(ctx context.Context, cli *dryrun.Cli, opts Options) (err error) {
+	defer func() { err = cli.HideInError(err) }() // it can quote a value
+
+	opts.onlyBuilds = true
+	p, err := loadForImages(ctx, cli, opts)
+	if err != nil {
 		return err
 	}
-	if d.opts.HasNoFolder {
-		return d.keepBuilds()
+	if err := p.runSecretCommands(ctx); err != nil {
+		return err
+	}
+	if err := p.buildImages(ctx); err != nil {
+		return err
 	}
 
-	d.inputs = append(d.inputs, func() []string { return build.Inputs(context.WithoutCancel(ctx), d.stack) })
-	if !slices.ContainsFunc(d.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
+	for _, spec := range p.stack.Services {
+		if image := cluster.ImageOf(&spec); cluster.SwarmImageID(image) != "" {
+			p.pending.set(spec.Name, image, "")
+		}
+	}
+	return p.pending.write()
+}
+
+// build gives each service that is built its image. It calls checkFirst unless all images exist.
+func (m images) build(ctx context.Context, checkFirst func() error) error {
+	secrets := m.stack.TakeBuildSecrets()
+	if err := m.chooseRegistryImages(ctx); err != nil {
+		return err
+	}
+	if m.opts.HasNoFolder {
+		return m.keepBuilds()
+	}
+
+	if !slices.ContainsFunc(m.stack.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
 		return nil
 	}
 
-	plan, err := build.Prepare(ctx, d.cli, build.Options{
-		Stack:    d.stack,
-		Deployed: d.withPendingBuilds(),
+	plan, err := build.Prepare(ctx, m.cli, build.Options{
+		Stack:    m.stack,
+		Deployed: m.pending.applyBuilds(),
 		Secrets:  secrets,
-		Withheld: d.withheldFiles(),
-		NoCache:  d.opts.NoCache,
-		Pull:     d.opts.Pull,
+		Withheld: withheldFiles(m.opts, m.stack),
+		NoCache:  m.opts.NoCache,
+		Pull:     m.opts.Pull,
 
-		OnlyCompares:    d.onlyCompares,
-		VariablesNumber: d.opts.Compose.Stored.Number,
+		OnlyCompares:    m.opts.onlyCompares,
+		VariablesNumber: m.opts.Compose.Stored.Number,
 	})
 	if err != nil || slices.ContainsFunc(plan.Jobs, func(j *build.Job) bool { return j.Image == nil }) {
-		err = cmp.Or(d.checkBeforeBuilds(ctx), err)
+		err = cmp.Or(checkFirst(), err)
 	}
-	if err == nil && !d.isDryRun {
-		err = plan.Run(ctx, d.progress)
+	if err == nil && !m.isDryRun {
+		err = plan.Run(ctx, m.out.Printer)
 		if err != nil && ctx.Err() == nil {
-			err = d.explainRestrictedBuild(err)
+			err = explainRestrictedBuild(m.opts, err)
 		}
 	}
 	if err != nil && ctx.Err() != nil {
-		fmt.Fprintln(d.cli.Err(), "Interrupted: no service has been changed.")
+		fmt.Fprintln(m.cli.Err(), "Interrupted: no service has been changed.")
 	}
 	if err != nil {
 		return err
@@ -58,83 +82,71 @@ func (d *Deployment) buildImages(ctx context.Context) error {
 
 	for _, job := range plan.Jobs {
 		for _, service := range job.Services {
-			repository := cluster.StackImageName(d.stack.Name, service)
+			repository := cluster.StackImageName(m.stack.Name, service)
 			if job.Image != nil {
-				d.useBuild(service, repository+"@"+job.Image.ID, job.Image.Platforms())
+				m.useBuild(service, repository+"@"+job.Image.ID, job.Image.Platforms())
 				continue
 			}
 
 			// Only a dry run lacks the image.
-			d.note(d.stack.Name+"_"+service, "its image would be built")
-			image, platforms := d.deployedBuild(service)
-			cannotCompare := d.onlyCompares && job.IsRemote()
+			m.notes.add(m.stack.Name+"_"+service, "its image would be built")
+			image, platforms := m.before.Build(service)
+			cannotCompare := m.opts.onlyCompares && job.IsRemote()
 			if image == "" || !cannotCompare {
 				image = repository + "@" + job.Source
 			}
-			d.useBuild(service, image, platforms)
+			m.useBuild(service, image, platforms)
 		}
 	}
 
-	if !d.onlyBuilds && !d.onlyCompares {
-		d.warnOfHiddenFiles(ctx, plan.Jobs)
+	if !m.opts.onlyBuilds && !m.opts.onlyCompares {
+		warnOfHiddenFiles(ctx, m.session, m.stack, m.before, plan.Jobs)
 	}
 	return nil
 }
 
 // keepBuilds gives each service with a build section the image that was built for it last.
-func (d *Deployment) keepBuilds() error {
+func (m images) keepBuilds() error {
 	images := map[string]string{}
-	for _, section := range d.stack.Builds() {
-		image, _ := d.deployedBuild(section.Service)
+	for _, section := range m.stack.Builds() {
+		image, _ := m.before.Build(section.Service)
 		if image == "" && !section.IsIgnored {
 			return section.Position().Errorf("service %s has not been built, and the console has no files to build "+
 				"it from: run 'shoal deploy' in its folder", section.Service)
 		}
 
-		for _, service := range build.Users(d.stack, section) {
+		for _, service := range build.Users(m.stack, section) {
 			images[service] = section.Service
 		}
 	}
 
 	for service, builtFor := range images {
-		if image, platforms := d.deployedBuild(builtFor); image != "" {
-			d.note(d.stack.Name+"_"+service, "keeps the image that was built last")
-			d.useBuild(service, cluster.StackImageName(d.stack.Name, service)+"@"+cluster.SwarmImageID(image), platforms)
+		if image, platforms := m.before.Build(builtFor); image != "" {
+			m.notes.add(m.stack.Name+"_"+service, "keeps the image that was built last")
+			m.useBuild(service, cluster.StackImageName(m.stack.Name, service)+"@"+cluster.SwarmImageID(image), platforms)
 		}
 	}
 
 	return nil
 }
 
-// deployedBuild returns the image and the platforms of a deployed service, or nothing unless the image is the swarm's.
-func (d *Deployment) deployedBuild(service string) (image string, platforms []swarm.Platform) {
-	task := d.current[d.stack.Name+"_"+service].Spec.TaskTemplate
-	if task.ContainerSpec == nil || cluster.SwarmImageID(task.ContainerSpec.Image) == "" {
-		return "", nil
-	}
-	if task.Placement != nil {
-		platforms = task.Placement.Platforms
-	}
-	return task.ContainerSpec.Image, platforms
-}
-
 // useBuild makes a service run an image of the swarm, on the nodes of its platforms.
-func (d *Deployment) useBuild(service, image string, platforms []swarm.Platform) {
-	d.stack.Edit(service, func(spec *swarm.ServiceSpec) {
+func (m images) useBuild(service, image string, platforms []swarm.Platform) {
+	m.stack.Edit(service, func(spec *swarm.ServiceSpec) {
 		task := &spec.TaskTemplate
 		if cluster.IsSwarmImage(task.ContainerSpec.Image) { // the file names none
-			spec.Labels[convert.LabelImage] = cluster.StackImageName(d.stack.Name, service)
+			spec.Labels[convert.LabelImage] = cluster.StackImageName(m.stack.Name, service)
 		}
 
 		// Another tag does not change a build, so the plan must not show one.
-		old := d.current[spec.Name].Spec
+		old := m.before.Services[spec.Name].Spec
 		written, recorded := spec.Labels[convert.LabelImage], old.Labels[convert.LabelImage]
 		if image == cluster.ImageOf(&old) && recorded != "" && written != recorded {
 			spec.Labels[convert.LabelImage] = recorded
-			if d.isComposeMode() && !cluster.IsSwarmImage(written) {
-				d.progress.Warnf("%s keeps its build, although its image is now %s. For the registry's image, run "+
+			if m.opts.Compose.IsComposeMode && !cluster.IsSwarmImage(written) {
+				m.out.Warnf("%s keeps its build, although its image is now %s. For the registry's image, run "+
 					"'shoal compose pull' and deploy. For the previous release, run 'shoal stack rollback %s'",
-					service, written, d.stack.Name)
+					service, written, m.stack.Name)
 			}
 		}
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
@@ -19,19 +20,21 @@ import (
 // checkCorrections refuses a deploy that would change a deployed value because the Compose specification reads the
 // files otherwise than the client that deployed them. A database may have been made with the misread password. See
 // ADR 34.
-func (d *Deployment) checkCorrections(ctx context.Context) error {
-	if len(d.current) == 0 || d.opts.AcceptsCorrections {
+func checkCorrections(
+	ctx context.Context, cli command.Cli, opts Options, stack *compose.Stack, before deployed.Stack,
+) error {
+	if len(before.Services) == 0 || opts.AcceptsCorrections {
 		return nil
 	}
 
-	c := comparison{next: d.stack, prune: d.opts.Prune}
+	c := comparison{next: stack, prune: opts.Prune}
 	var err error
-	c.deployed, err = deployed.Specs(ctx, d.cli.Client(), d.current)
+	c.deployed, err = deployed.Specs(ctx, cli.Client(), before.Services)
 	if err != nil {
 		return err
 	}
 
-	revisions, err := deployed.Revisions(ctx, d.cli.Client(), d.stack.Name)
+	revisions, err := deployed.Revisions(ctx, cli.Client(), stack.Name)
 	if len(revisions) > 0 {
 		c.latest, err = cluster.ParseRevision(&revisions[len(revisions)-1].Spec)
 	}
@@ -39,14 +42,14 @@ func (d *Deployment) checkCorrections(ctx context.Context) error {
 		return err
 	}
 
-	c.former = d.stack.Former()
+	c.former = stack.Former()
 	lines := c.findCorrections()
 	if len(lines) == 0 {
 		return nil
 	}
 
 	return &CorrectionsError{Text: "nothing was deployed: the Docker CLI or an early Shoal misread variables or\n" +
-		"merged files of stack " + d.stack.Name + ", and the correct reading changes:\n  " +
+		"merged files of stack " + stack.Name + ", and the correct reading changes:\n  " +
 		strings.Join(lines, "\n  ") + "\n" +
 		"Data may depend on the deployed values, as a database does on its password."}
 }

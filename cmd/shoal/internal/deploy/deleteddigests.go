@@ -17,48 +17,47 @@ const digestCheckTimeout = 2 * time.Second
 
 // warnOfDeletedDigests names the services that keep a digest which their registry has deleted, as some registries do
 // after the tag has moved. Such a service runs on, but cannot start on a node that lacks the image.
-func (d *Deployment) warnOfDeletedDigests(ctx context.Context) error {
-	if d.opts.Resolve != ResolveChanged || d.onlyCompares || d.opts.IsForCommand || d.preview.ID != "" {
-		return nil
+func (m images) warnOfDeletedDigests(ctx context.Context) {
+	if m.opts.Resolve != ResolveChanged || m.opts.onlyCompares || m.opts.IsForCommand || m.opts.preview().ID != "" {
+		return
 	}
 
 	var keepers []string          // the services, in the order of the stack
 	logins := map[string]string{} // by image
-	for _, written := range d.stack.Services {
+	for _, written := range m.stack.Services {
 		spec := cluster.CloneSpec(&written)
-		_, isKept := d.chooseImage(spec, true)
+		_, isKept := m.chooseImage(spec, true)
 		image := cluster.ImageOf(spec)
 		tag, digest := cluster.SplitDigest(image)
-		isKept = isKept && d.chooseResolve(spec) == ResolveChanged
+		isKept = isKept && m.chooseResolve(spec) == ResolveChanged
 		if isKept && tag != "" && digest != "" && !cluster.IsSwarmImage(image) && !cluster.HasWrittenDigest(spec) {
 			keepers = append(keepers, spec.Name)
-			logins[image], _ = d.findLogin(image) // the submission reports that error
+			logins[image], _ = m.findLogin(image) // the submission reports that error
 		}
 	}
 
-	isDeleted := d.findDeletedDigests(ctx, logins)
+	isDeleted := findDeletedDigests(ctx, m.cli.Cli.Client(), logins)
 	for _, service := range keepers {
-		image := d.deployedImage(service)
+		image := m.before.Image(service)
 		if !isDeleted[image] {
 			continue
 		}
 
 		tag, digest := cluster.SplitDigest(image)
-		d.progress.Warnf("%s keeps %s@%s, which the registry no longer has, so it cannot start on another node "+
+		m.out.Warnf("%s keeps %s@%s, which the registry no longer has, so it cannot start on another node "+
 			"or after a restore: to take the tag's current image, deploy with --pull",
 			service, tag, cluster.ShortDigest(digest))
 	}
-	return nil
 }
 
 // findDeletedDigests asks the registries about the images in logins. An image without an answer counts as present.
-func (d *Deployment) findDeletedDigests(ctx context.Context, logins map[string]string) map[string]bool {
+func findDeletedDigests(ctx context.Context, api client.APIClient, logins map[string]string) map[string]bool {
 	ctx, cancel := context.WithTimeout(ctx, digestCheckTimeout)
 	defer cancel()
 
 	var mu sync.Mutex
 	var asking sync.WaitGroup
-	isDeleted, api := map[string]bool{}, d.cli.Cli.Client()
+	isDeleted := map[string]bool{}
 	for image, login := range logins {
 		asking.Go(func() {
 			_, err := api.DistributionInspect(ctx, image, client.DistributionInspectOptions{EncodedRegistryAuth: login})

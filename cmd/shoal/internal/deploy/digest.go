@@ -16,18 +16,18 @@ import (
 //
 // Two more words follow: a hash that does not depend on the stored variables, and the version of these.
 // By them the leader tells a changed commit from a changed variable.
-func (d *Deployment) Digest(ctx context.Context) (string, error) {
-	s := d.stack
+func (p Project) Digest(ctx context.Context) (string, error) {
+	s := p.stack
 	parts := []any{s.Secrets, s.Configs}
-	if d.preview.ID != "" { // one that has begun anew has nothing of the last commit
-		parts = append(parts, d.preview.Mark)
+	if p.opts.preview().ID != "" { // one that has begun anew has nothing of the last commit
+		parts = append(parts, p.opts.preview().Mark)
 	}
-	for _, c := range d.binds {
+	for _, c := range p.binds {
 		parts = append(parts, c.Bind.Service, c.Bind.Target, c.Hash)
 	}
 
 	if slices.ContainsFunc(s.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {
-		plan, err := build.Prepare(ctx, d.cli, build.Options{Stack: s, Deployed: d.current})
+		plan, err := build.Prepare(ctx, p.cli, build.Options{Stack: s, Deployed: p.before.Services})
 		if err != nil {
 			return "", err
 		}
@@ -45,7 +45,7 @@ func (d *Deployment) Digest(ctx context.Context) (string, error) {
 	given, referenced := s.Files()
 	use := s.VariableUse(true)
 	ofFiles, err := hashJSON(append(parts, given, referenced, use.Committed, use.CommitID))
-	return fmt.Sprintf("%s %s %d", ofSpecs, ofFiles, d.opts.Compose.Stored.Number), err
+	return fmt.Sprintf("%s %s %d", ofSpecs, ofFiles, p.opts.Compose.Stored.Number), err
 }
 
 func hashJSON(value any) (string, error) {

@@ -27,21 +27,24 @@ type Drift struct {
 func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, error) {
 	defer cli.EndMasking() // the command goes on with output of its own
 
-	opts.IsQuiet, opts.ListsLosses = true, true
+	opts.IsQuiet, opts.ListsLosses, opts.onlyCompares = true, true, true
 
-	var d *Deployment
-	changes, isCompared, err := cli.Preflight(ctx, func() error {
-		d = New(cli, opts)
-		return d.submitForComparison(ctx)
+	var p Project
+	changes, isCompared, err := cli.Preflight(ctx, func() (err error) {
+		p, err = Load(ctx, cli, opts)
+		if err != nil {
+			return err
+		}
+		return submitForComparison(ctx, p)
 	})
 	if !isCompared {
 		return nil, err
 	}
 
 	var all []Drift
-	if _, orphans := d.splitLeftovers(); len(opts.Services) == 0 {
+	if _, orphans := splitLeftovers(p.stack, p.before); len(opts.Services) == 0 {
 		for _, name := range orphans {
-			all = append(all, Drift{Service: strings.TrimPrefix(name, d.stack.Name+"_"), IsOrphan: true})
+			all = append(all, Drift{Service: strings.TrimPrefix(name, p.stack.Name+"_"), IsOrphan: true})
 		}
 	}
 
@@ -51,12 +54,12 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 		}
 
 		drift := Drift{
-			Service: strings.TrimPrefix(change.Name, d.stack.Name+"_"),
+			Service: strings.TrimPrefix(change.Name, p.stack.Name+"_"),
 			IsNew:   change.Action == "create",
 			Keys:    listChangedKeys(change.Fields),
 		}
-		if spec, isSubmitted := specsByName(d.stack.Services)[change.Name]; isSubmitted {
-			d.usePulledImage(&spec, true)
+		if spec, isSubmitted := specsByName(p.stack.Services)[change.Name]; isSubmitted {
+			p.images().usePulledImage(&spec, true)
 			drift.Image = cluster.ImageOf(&spec)
 		}
 
@@ -67,23 +70,18 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 	return all, nil
 }
 
-func (d *Deployment) submitForComparison(ctx context.Context) error {
-	d.onlyCompares = true
-	if err := d.Load(ctx); err != nil {
+func submitForComparison(ctx context.Context, p Project) error {
+	for _, command := range p.stack.SecretCommands() {
+		p.stack.SetSecret(command.Secret, nil) // it keeps its content
+	}
+	if err := p.stack.CleanSecretVariables(); err != nil {
+		return err
+	}
+	if err := p.upload(ctx); err != nil {
 		return err
 	}
 
-	for _, command := range d.stack.SecretCommands() {
-		d.stack.SetSecret(command.Secret, nil) // it keeps its content
-	}
-	if err := d.stack.CleanSecretVariables(); err != nil {
-		return err
-	}
-	if err := runSteps(ctx, d.buildImages, d.sendCopies); err != nil {
-		return err
-	}
-
-	_, err := d.submit(ctx, forOutline)
+	_, err := p.submit(ctx, forOutline, newConsent(p.opts, p.before))
 	return err
 }
 

@@ -13,24 +13,28 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // warnOfHiddenFiles names the volumes into whose paths a new build has copied files. Only a new volume gets the image's
 // files, so the tasks would go on with those of an earlier build, although the revision is live.
-func (d *Deployment) warnOfHiddenFiles(ctx context.Context, jobs []*build.Job) {
+func warnOfHiddenFiles(
+	ctx context.Context, s session, stack *compose.Stack, before deployed.Stack, jobs []*build.Job,
+) {
 	listVolumes := sync.OnceValue(func() (known []cluster.VolumeStatus) {
 		// A failure costs only the warning.
-		_, _ = daemon.DoJSON(ctx, d.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, &known)
+		_, _ = daemon.DoJSON(ctx, s.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, &known)
 		return known
 	})
 
-	specs := specsByName(d.stack.Services)
+	specs := specsByName(stack.Services)
 	for _, job := range jobs {
 		for _, service := range job.Services {
-			spec, isIncluded := specs[d.stack.Name+"_"+service]
-			old := d.current[spec.Name].Spec
+			spec, isIncluded := specs[stack.Name+"_"+service]
+			old := before.Services[spec.Name].Spec
 			if !isIncluded || cluster.ImageOf(&spec) == cluster.ImageOf(&old) {
 				continue
 			}
@@ -43,7 +47,7 @@ func (d *Deployment) warnOfHiddenFiles(ctx context.Context, jobs []*build.Job) {
 				}
 
 				warned = append(warned, volume.Name)
-				d.progress.Warnf("%s will not see what its new build has copied to %s, since the volume %s keeps "+
+				s.out.Warnf("%s will not see what its new build has copied to %s, since the volume %s keeps "+
 					"its old files there: copy them to a path outside the volume. If it holds no data, you can "+
 					"instead remove the service, run 'shoal --node %s volume rm %[3]s', and deploy again",
 					service, destination, volume.Name, volume.Home)

@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"os"
 	"path"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +19,9 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/datafile"
 )
@@ -32,21 +33,23 @@ const (
 )
 
 // matchProjectPaths returns [compose.Options.MeansProjectPath]. It asks the nodes only about new mounts.
-func (d *Deployment) matchProjectPaths(ctx context.Context) func(compose.Bind) (bool, error) {
-	if !d.isComposeMode() {
+func matchProjectPaths(
+	ctx context.Context, cli *dryrun.Cli, opts Options, before deployed.Stack,
+) func(compose.Bind) (bool, error) {
+	if !opts.Compose.IsComposeMode {
 		return nil
 	}
 
 	answers := map[string]bool{} // by path
 	return func(b compose.Bind) (bool, error) {
-		if isInProject, isDeployed := d.findDeployedMeaning(b); isDeployed {
+		if isInProject, isDeployed := findDeployedMeaning(before, b); isDeployed {
 			return isInProject, nil
 		}
 		if answer, ok := answers[b.Path]; ok {
 			return answer, nil
 		}
 
-		having, all, err := d.countNodesWithPath(ctx, b.Path)
+		having, all, err := countNodesWithPath(ctx, cli, b.Path)
 		if err != nil {
 			return false, fmt.Errorf("cannot tell whether the nodes have %s (%w): write %s to copy it from here, "+
 				"or the full path to bind it", b.Path, err, compose.SpellPath(b.Source))
@@ -59,12 +62,12 @@ func (d *Deployment) matchProjectPaths(ctx context.Context) func(compose.Bind) (
 }
 
 // findDeployedMeaning reports what the stack's services have made of a source so far, if they mount it.
-func (d *Deployment) findDeployedMeaning(b compose.Bind) (isInProject, isDeployed bool) {
+func findDeployedMeaning(before deployed.Stack, b compose.Bind) (isInProject, isDeployed bool) {
 	isBound := false
-	for name, s := range d.current {
+	for name, s := range before.Services {
 		for _, m := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-			isOwn := strings.TrimPrefix(name, d.opts.Stack+"_") == b.Service && path.Clean(m.Target) == path.Clean(b.Target)
-			isCopied := files.IsMountOf(d.opts.Stack, b.Source, m)
+			isOwn := name == before.Name+"_"+b.Service && path.Clean(m.Target) == path.Clean(b.Target)
+			isCopied := files.IsMountOf(before.Name, b.Source, m)
 			switch {
 			case isOwn && m.Type == mount.TypeBind:
 				return false, true
@@ -96,11 +99,11 @@ func mayHoldData(b compose.Bind) bool {
 
 // countNodesWithPath returns how many nodes have a path, and how many there are. A node that does not answer is an
 // error, since it may be the one with the data.
-func (d *Deployment) countNodesWithPath(ctx context.Context, file string) (having, all int, err error) {
+func countNodesWithPath(ctx context.Context, cli *dryrun.Cli, file string) (having, all int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, hostPathTimeout)
 	defer cancel()
 
-	nodes, err := d.cli.Client().NodeList(ctx, client.NodeListOptions{})
+	nodes, err := cli.Client().NodeList(ctx, client.NodeListOptions{})
 
 	var count atomic.Int64
 	group, ctx := errgroup.WithContext(ctx)
@@ -109,7 +112,7 @@ func (d *Deployment) countNodesWithPath(ctx context.Context, file string) (havin
 		group.Go(func() error {
 			header := http.Header{}
 			header.Set(shoalapi.HeaderNode, n.ID)
-			node := daemon.WithHeader(d.cli.Cli, header) // a dry run asks the real nodes too
+			node := daemon.WithHeader(cli.Cli, header) // a dry run asks the real nodes too
 			route := shoalapi.PathHostPath + "?path=" + url.QueryEscape(file)
 
 			var found shoalapi.HostPath

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 )
 
 func TestDeployedPWDMountKeepsItsMeaning(t *testing.T) {
@@ -27,8 +28,8 @@ func TestDeployedPWDMountKeepsItsMeaning(t *testing.T) {
 			Mounts: []mount.Mount{{Type: c.kind, Source: c.source, Target: "/t"}},
 		}
 
-		d := Deployment{opts: Options{Stack: "s"}, current: map[string]swarm.Service{c.service: s}}
-		isInProject, isDeployed := d.findDeployedMeaning(compose.Bind{
+		before := deployed.Stack{Name: "s", Services: map[string]swarm.Service{c.service: s}}
+		isInProject, isDeployed := findDeployedMeaning(before, compose.Bind{
 			Service: "a",
 			Source:  "x",
 			Path:    "/project/x",

@@ -7,46 +7,51 @@ import (
 	"path/filepath"
 	"slices"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 )
 
-// findIgnoredFiles notes the Compose files of the last deploy that this clone lacks because Git ignores them. Other
+// findIgnoredFiles returns the Compose files of the last deploy that this clone lacks because Git ignores them. Other
 // missing files count as removed on purpose. But an ignored override with the real password is missing on every new
 // computer.
-func (d *Deployment) findIgnoredFiles(ctx context.Context) error {
-	deployed := d.state.Source.Files
-	if !d.hasOwnFolder() || len(deployed) == 0 {
+func findIgnoredFiles(
+	ctx context.Context, out *output.Printer, opts Options, before deployed.Stack,
+) (ignored []string) {
+	last := before.State.Source.Files
+	if !opts.hasOwnFolder() || len(last) == 0 {
 		return nil
 	}
 
-	first := d.opts.Compose.Files[0]
-	for _, name := range deployed {
+	first := opts.Compose.Files[0]
+	for _, name := range last {
 		// That deploy may have run in another clone, or from a subfolder.
-		relative, err := filepath.Rel(filepath.Dir(deployed[0]), name)
+		relative, err := filepath.Rel(filepath.Dir(last[0]), name)
 		if err != nil || !filepath.IsLocal(relative) {
 			continue
 		}
 
 		path := filepath.Join(filepath.Dir(first), relative)
 		if _, err := os.Lstat(path); err != nil && files.IsIgnoredBeside(ctx, first, relative) {
-			d.ignoredFiles = append(d.ignoredFiles, filepath.ToSlash(path))
+			ignored = append(ignored, filepath.ToSlash(path))
 		}
 	}
 
-	for _, r := range slices.Backward(d.state.Revisions) {
-		if len(d.ignoredFiles) > 0 && !r.WentBack {
-			fmt.Fprintf(d.warnings, "WARNING: a Compose file of the last deploy is missing here, and Git ignores it. "+
-				"To see the deployed files, run 'shoal stack history --show %d %s'\n", r.Number, d.opts.Stack)
+	for _, r := range slices.Backward(before.State.Revisions) {
+		if len(ignored) > 0 && !r.WentBack {
+			fmt.Fprintf(out.Err(), "WARNING: a Compose file of the last deploy is missing here, and Git ignores it. "+
+				"To see the deployed files, run 'shoal stack history --show %d %s'\n", r.Number, opts.Stack)
 			break
 		}
 	}
-	return nil
+	return ignored
 }
 
 // compareIgnoredInCopies finds the files that a new clone would take out of the deployed copies of its folders.
-func (d *Deployment) compareIgnoredInCopies(ctx context.Context) error {
-	if deployed := d.state.Source.IgnoredFiles; len(d.binds)+len(deployed) > 0 {
-		d.ignoredInCopies = files.CompareIgnored(ctx, d.describeBinds(), d.binds, deployed)
+func (p Project) compareIgnoredInCopies(ctx context.Context) files.Ignored {
+	last := p.before.State.Source.IgnoredFiles
+	if len(p.binds)+len(last) == 0 {
+		return files.Ignored{}
 	}
-	return nil
+	return files.CompareIgnored(ctx, p.describeBinds(), p.binds, last)
 }

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -25,37 +26,34 @@ const (
 	settleTime = 100 * time.Millisecond
 )
 
-// errInputsChanged ends the wait for a deploy that is already out of date.
-var errInputsChanged = errors.New("the files have changed")
-
 // Watch deploys at each change of a file. It ends only with ctx, or if the first deploy finds no Compose file.
 func Watch(ctx context.Context, cli *dryrun.Cli, opts Options, waits bool) error {
 	var last stamps
 	for round := 0; ; round++ {
-		d := New(cli, opts)
-		err := d.Start(ctx)
+		p, submitted, err := start(ctx, cli, opts)
 		if round == 0 && errors.Is(err, compose.ErrNoProject) {
 			return err
 		}
 
+		list := func() []string { return append(p.listUploaded(ctx), p.read.paths...) }
 		waitCtx, endWait := context.WithCancelCause(ctx)
-		seen := d.stampInputs()
+		seen := stampInputs(list())
 		changed := make(chan string, 1)
 		go func() {
-			changed <- d.awaitChange(ctx, seen.asOf(d.started, last))
-			endWait(errInputsChanged)
+			changed <- awaitChange(ctx, list, seen.asOf(p.started, last))
+			endWait(observe.ErrInputsChanged)
 		}()
 
 		if err == nil && waits {
-			err = d.Wait(waitCtx)
+			err = submitted.Wait(waitCtx)
 		} else if err == nil {
-			d.Detach()
+			submitted.Detach()
 		}
 		if waitCtx.Err() == nil {
 			if err != nil {
-				fmt.Fprintln(d.cli.Err(), err)
+				fmt.Fprintln(cli.Err(), err)
 			}
-			d.progress.Printf("Watching for changes. Ctrl-C ends this, and leaves the stack running.")
+			p.out.Printf("Watching for changes. Ctrl-C ends this, and leaves the stack running.")
 		}
 
 		path := <-changed
@@ -63,8 +61,8 @@ func Watch(ctx context.Context, cli *dryrun.Cli, opts Options, waits bool) error
 			return context.Cause(ctx)
 		}
 
-		last = d.stampInputs()
-		d.progress.Printf("\n%s has changed.", daemon.Printable(source.ShortPath(path)))
+		last = stampInputs(list())
+		p.out.Printf("\n%s has changed.", daemon.Printable(source.ShortPath(path)))
 	}
 }
 
@@ -79,35 +77,41 @@ type stamp struct {
 type stamps map[string]stamp
 
 // Inputs returns the paths that Load has read, and those that the builds will.
-func (d *Deployment) Inputs(ctx context.Context) (paths []string) {
-	for _, list := range d.inputs {
-		paths = append(paths, list()...)
-	}
-	for _, c := range d.binds {
+func (p Project) Inputs(ctx context.Context) []string {
+	paths := append(p.listUploaded(ctx), p.read.paths...)
+	for _, c := range p.binds {
 		paths = append(paths, c.Bind.Path) // also one that is taken for data
-	}
-	if d.stack != nil {
-		paths = append(paths, build.Inputs(ctx, d.stack)...)
 	}
 	return paths
 }
 
-func (d *Deployment) stampInputs() stamps {
-	all := stamps{}
-	for _, list := range d.inputs {
-		for _, path := range list() {
-			info, err := os.Stat(path)
-			if err != nil {
-				info, err = os.Lstat(path) // a link to nothing is an input too
-			}
+// listUploaded returns the paths that builds and mounts take.
+func (p Project) listUploaded(ctx context.Context) (paths []string) {
+	if p.opts.HasNoFolder || p.stack == nil {
+		return nil
+	}
 
-			switch {
-			case err != nil:
-			case info.IsDir():
-				all[path] = stamp{mode: info.Mode()}
-			default:
-				all[path] = stamp{info.Size(), info.Mode(), info.ModTime().UnixNano()}
-			}
+	ctx = context.WithoutCancel(ctx)
+	for _, c := range p.binds {
+		paths = append(paths, c.Inputs(ctx)...)
+	}
+	return append(paths, build.Inputs(ctx, p.stack)...)
+}
+
+func stampInputs(paths []string) stamps {
+	all := stamps{}
+	for _, path := range paths {
+		info, err := os.Stat(path)
+		if err != nil {
+			info, err = os.Lstat(path) // a link to nothing is an input too
+		}
+
+		switch {
+		case err != nil:
+		case info.IsDir():
+			all[path] = stamp{mode: info.Mode()}
+		default:
+			all[path] = stamp{info.Size(), info.Mode(), info.ModTime().UnixNano()}
 		}
 	}
 	return all
@@ -147,10 +151,10 @@ func (s stamps) firstDifference(other stamps) string {
 }
 
 // awaitChange returns the path of an input that differs from known, once all have settled, or "" when ctx ends.
-func (d *Deployment) awaitChange(ctx context.Context, known stamps) (path string) {
+func awaitChange(ctx context.Context, list func() []string, known stamps) (path string) {
 	var latest stamps
 	_ = daemon.Poll(ctx, watchInterval, func() (bool, error) { // the caller looks at ctx
-		latest = d.stampInputs()
+		latest = stampInputs(list())
 		path = known.firstDifference(latest)
 		return path != "", nil
 	})
@@ -161,7 +165,7 @@ func (d *Deployment) awaitChange(ctx context.Context, known stamps) (path string
 
 	for wait.Sleep(ctx, settleTime) == nil {
 		previous := latest
-		latest = d.stampInputs()
+		latest = stampInputs(list())
 		if maps.Equal(previous, latest) {
 			break
 		}

@@ -27,13 +27,13 @@ func TestChangesDuringADeployAreNotMissed(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		d := &Deployment{inputs: []func() []string{func() []string { return []string{filepath.Dir(path), path} }}}
-		before := d.stampInputs()
+		paths := []string{filepath.Dir(path), path}
+		before := stampInputs(paths)
 		if err := c.change(path); err != nil {
 			t.Fatal(err)
 		}
 
-		got := d.stampInputs().asOf(start, before).firstDifference(d.stampInputs())
+		got := stampInputs(paths).asOf(start, before).firstDifference(stampInputs(paths))
 		if (got == path) != c.isChanged || got != "" && got != path {
 			t.Errorf("%s: got the change %q, want one: %t", name, got, c.isChanged)
 		}

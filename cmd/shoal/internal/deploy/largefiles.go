@@ -7,13 +7,14 @@ import (
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // hasLargeFiles reports whether the secrets and configs must go ahead of the submission.
-func (d *Deployment) hasLargeFiles() bool {
+func hasLargeFiles(stack *compose.Stack) bool {
 	size := 0
-	for _, data := range contentsOf(d.stack) {
+	for _, data := range contentsOf(stack) {
 		size += len(data)
 	}
 	return size > shoalapi.MaxSubmittedData

@@ -8,18 +8,24 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 )
 
 // swarmLookupTimeout bounds the wait for a swarm in commands that also work without one.
 const swarmLookupTimeout = 5 * time.Second
 
-// FileOptions returns the options with which [Deployment.Load] would read the stack's files. Commands that only
-// read the files use it to agree with a deploy. If no swarm answers, the stack counts as new.
-func (d *Deployment) FileOptions(ctx context.Context) (compose.Options, error) {
-	defer d.cli.EndMasking() // `compose config` prints values on purpose
+// FileOptions returns the options with which [Load] would read the stack's files. Commands that only read the files use
+// it to agree with a deploy. If no swarm answers, the stack counts as new.
+func FileOptions(ctx context.Context, cli *dryrun.Cli, opts Options) (compose.Options, error) {
+	out := output.New(cli, opts.ShowsProgress, opts.IsQuiet)
+	defer cli.EndMasking() // `compose config` prints values on purpose
 
-	if err := d.findFiles(ctx); err != nil {
+	opts, err := findFiles(opts)
+	if err != nil {
 		return compose.Options{}, err
 	}
 
@@ -27,27 +33,27 @@ func (d *Deployment) FileOptions(ctx context.Context) (compose.Options, error) {
 	ctx, cancel := context.WithTimeout(ctx, swarmLookupTimeout)
 	defer cancel()
 
-	if err := d.readSwarm(ctx); err != nil {
+	before, err := observe.ReadStack(ctx, cli, opts.Stack)
+	if err != nil {
 		if ctx.Err() != nil {
-			d.progress.Warnf("the swarm does not answer, so the files are read as for a new stack")
+			out.Warnf("the swarm does not answer, so the files are read as for a new stack")
 		}
-		return d.opts.FileOptionsOfNewStack(), nil
-	}
-	if err := d.readVariables(ctx); err != nil { // a viewer may still check the files
-		d.progress.Warnf("the files are read without the stored variables: %v", err)
+		return opts.FileOptionsOfNewStack(), nil
 	}
 
-	d.chooseMode()
-	d.describeDeployed()
-	d.opts.Compose.MeansProjectPath = d.matchProjectPaths(whileLoading)
-	return d.opts.Compose, nil
+	opts, err = readVariables(ctx, cli, opts, before)
+	if err != nil { // a viewer may still check the files
+		out.Warnf("the files are read without the stored variables: %v", err)
+	}
+
+	opts = describeDeployed(chooseMode(opts, before), before)
+	opts.Compose.MeansProjectPath = matchProjectPaths(whileLoading, cli, opts, before)
+	return opts.Compose, nil
 }
 
 // FileOptionsOfNewStack returns the options with which a first deploy reads the files.
 func (o Options) FileOptionsOfNewStack() compose.Options {
-	d := Deployment{opts: o}
-	d.chooseMode()
-	return d.opts.Compose
+	return chooseMode(o, deployed.Stack{}).Compose
 }
 
 // modeOf returns the compatibility mode of a stack that has these services.
@@ -62,27 +68,24 @@ func modeOf(services map[string]swarm.Service) compose.Mode {
 
 // chooseMode decides the compatibility mode, and the defaults that follow from it, for every way to deploy or check a
 // project. The mode is the requested one, or else the deployed stack's, or else [Options.FirstMode].
-func (d *Deployment) chooseMode() {
-	usual := d.opts.FirstMode
-	if len(d.current) > 0 {
-		usual = modeOf(d.current)
+func chooseMode(opts Options, before deployed.Stack) Options {
+	usual := opts.FirstMode
+	if len(before.Services) > 0 {
+		usual = modeOf(before.Services)
 	}
 
-	opts := &d.opts.Compose
-	opts.IsComposeMode = cmp.Or(d.opts.Mode, usual) == compose.ModeCompose
-	if opts.IsComposeMode {
-		opts.SetProjectName(d.opts.Stack)
-		return
+	opts.Compose.IsComposeMode = cmp.Or(opts.Mode, usual) == compose.ModeCompose
+	if opts.Compose.IsComposeMode {
+		opts.Compose.SetProjectName(opts.Stack)
+		return opts
 	}
 
-	d.opts.RunsJobs = d.opts.RunsJobs || d.opts.RunsJobsInSwarmMode
-	if len(d.current) > 0 && !d.opts.InsistsOnBuild && !hasBuiltImage(d.current) {
-		opts.Build = false // the stack runs what its files name as `image`, and a build would replace its tasks
+	opts.RunsJobs = opts.RunsJobs || opts.RunsJobsInSwarmMode
+	if len(before.Services) > 0 && !opts.InsistsOnBuild && !hasBuiltImage(before.Services) {
+		opts.Compose.Build = false // the stack runs what its files name as `image`, and a build would replace its tasks
 	}
+	return opts
 }
-
-// isComposeMode reports whether chooseMode has chosen the mode compose.
-func (d *Deployment) isComposeMode() bool { return d.opts.Compose.IsComposeMode }
 
 func hasBuiltImage(services map[string]swarm.Service) bool {
 	for _, s := range services {
@@ -92,17 +95,6 @@ func hasBuiltImage(services map[string]swarm.Service) bool {
 		}
 	}
 	return false
-}
-
-// recordMode puts the compatibility mode into the labels of the stack's services.
-func (d *Deployment) recordMode(context.Context) error {
-	for _, spec := range d.stack.Services {
-		delete(spec.Labels, cluster.LabelReading)
-		if d.isComposeMode() {
-			spec.Labels[cluster.LabelReading] = string(compose.ModeCompose)
-		}
-	}
-	return nil
 }
 
 // keepUnmigratedLabels copies the labels that the end of an upgrade removes from a deployed service. It is for dry

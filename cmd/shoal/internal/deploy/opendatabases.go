@@ -6,19 +6,20 @@ import (
 	"fmt"
 	"slices"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// offerLoopback asks about each database's port that a plan opens to anyone, if there is a user to ask. It reports
-// whether an answer has changed the deploy, which then needs a new plan.
-func (d *Deployment) offerLoopback(ctx context.Context, open []shoalapi.OpenDatabase) (hasChanged bool, err error) {
+// offerLoopback asks about each database's port that a plan opens to anyone, if there is a user to ask. A further
+// loopback port in the result needs a new plan.
+func offerLoopback(ctx context.Context, out *output.Printer, c consent, open []shoalapi.OpenDatabase) (consent, error) {
 	for _, database := range open {
-		if d.opts.Ask == nil || slices.Contains(d.askedPorts, database.ServicePort) {
+		if c.ask == nil || slices.Contains(c.askedPorts, database.ServicePort) {
 			continue
 		}
-		d.askedPorts = append(d.askedPorts, database.ServicePort)
+		c.askedPorts = append(slices.Clip(c.askedPorts), database.ServicePort)
 
 		port := cmp.Or(database.Published, database.Target)
 		who := "anyone"
@@ -28,19 +29,18 @@ func (d *Deployment) offerLoopback(ctx context.Context, open []shoalapi.OpenData
 
 		risk := fmt.Sprintf("%s would publish %s on port %d to %s, and a firewall such as ufw does not "+
 			"block that. The stack's own services do not need the port.", database.Service, database.Program, port, who)
-		staysOpen, err := d.opts.Ask(ctx, progress.Wrap(risk, "")+"\nOpen it to anyone, instead of only on 127.0.0.1?")
+		staysOpen, err := c.ask(ctx, progress.Wrap(risk, "")+"\nOpen it to anyone, instead of only on 127.0.0.1?")
 		if err != nil {
-			return false, err
+			return c, err
 		}
 		if staysOpen {
 			continue
 		}
 
-		hasChanged = true
-		d.opts.LoopbackPorts = append(slices.Clip(d.opts.LoopbackPorts), database.ServicePort)
+		c.loopbackPorts = append(slices.Clip(c.loopbackPorts), database.ServicePort)
 		result := fmt.Sprintf("Port %d is only for 127.0.0.1, also in later deploys. To open it, list its clients in "+
 			"the label %s.", port, cluster.LabelPublishFrom)
-		d.progress.Printf("%s", progress.Wrap(result, ""))
+		out.Printf("%s", progress.Wrap(result, ""))
 	}
-	return hasChanged, nil
+	return c, nil
 }

@@ -43,7 +43,7 @@ type Options struct {
 	FindsProject bool
 	// Preview, if it has a Name, sends the files to that preview of the stack.
 	Preview shoalapi.PreviewRequest
-	// Compose reads the files. The deployment chooses its compatibility mode.
+	// Compose reads the files. [Load] chooses its compatibility mode.
 	Compose compose.Options
 	// Mode is the compatibility mode that the user asked for. Without it, a stack keeps its own, and a new stack gets
 	// FirstMode.
@@ -91,11 +91,11 @@ type Options struct {
 	WarnsInSwarmMode bool
 	// Ask puts a yes-or-no question about a loss to the user. Without it, such a loss is a warning.
 	Ask func(ctx context.Context, question string) (bool, error)
-	// ListsLosses makes a dry run report refused losses in [Deployment.Submitted] instead of failing.
+	// ListsLosses makes a dry run report refused losses in [Submitted] instead of failing.
 	ListsLosses bool
 	// LoopbackPorts lists the databases' ports that the user has chosen to publish only on 127.0.0.1.
 	LoopbackPorts []cluster.ServicePort
-	// ImportPath is where this host has the env file that [Deployment.EditVariables] imports, if it has.
+	// ImportPath is where this host has the env file that [EditVariables] imports, if it has.
 	ImportPath string
 	// AcceptsCorrections changes the deployed values that Docker's client has misread.
 	AcceptsCorrections bool
@@ -113,6 +113,19 @@ type Options struct {
 	IsTimeoutGiven bool
 	// Finish, if set, wraps the sending of the changes; see [daemon.Finish].
 	Finish func(ctx context.Context, cli command.Cli, send func(context.Context) error) error
+
+	onlyBuilds   bool      // see [Build]
+	onlyCompares bool      // see [FindDrift]
+	redeploy     *redeploy // set if the files are those of a revision
+	noProject    error     // why no files were found; it applies unless the swarm names the files
+}
+
+// preview returns the preview that the stack is, or a zero one.
+func (o Options) preview() shoalapi.Preview {
+	if o.Compose.Preview == nil {
+		return shoalapi.Preview{}
+	}
+	return *o.Compose.Preview
 }
 
 // Way is one of the ways to deploy.

@@ -2,170 +2,138 @@ package deploy
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"slices"
-	"strings"
 
-	"github.com/moby/moby/api/types/mount"
+	"github.com/containerd/errdefs"
+	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
-	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/cmd/shoal/internal/progress"
-	"shoal.dev/shoal/cmd/shoal/internal/prompt"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
-// ErrNothingToConfirm ends a deploy that asks, if its plan is empty. It is no failure.
-var ErrNothingToConfirm = errors.New("nothing would change")
-
-// checkBeforeBuilds finds the swarm's refusals, as of a port that is taken, before the user has waited for a build.
-func (d *Deployment) checkBeforeBuilds(ctx context.Context) error {
-	if d.isDryRun || d.onlyBuilds {
-		return nil
-	}
-
-	// An operator may name no image of the swarm outside the stack's repository.
-	for _, section := range d.stack.Builds() {
-		for _, service := range build.Users(d.stack, section) {
-			d.stack.Edit(service, func(spec *swarm.ServiceSpec) {
-				if c := spec.TaskTemplate.ContainerSpec; !section.IsIgnored && cluster.IsSwarmImage(c.Image) {
-					c.Image = cluster.StackImageName(d.stack.Name, service)
-				}
-			})
-		}
-	}
-
-	_, _, err := d.cli.Preflight(ctx, func() error {
-		_, err := d.submit(ctx, forRefusals)
-		return err
-	})
-	return err
+// Planned is a complete stack whose plan the swarm and the user have accepted.
+type Planned struct {
+	project Project
+	review  review
 }
 
-// fillInUnmade gives a container stand-ins for an image that is yet to be built, and for its binds, which may
-// yet become copies. A dry run accepts any digest.
-func fillInUnmade(c *swarm.ContainerSpec) {
-	if cluster.IsSwarmImage(c.Image) && cluster.SwarmImageID(c.Image) == "" {
-		c.Image += "@sha256:" + strings.Repeat("0", 64)
+// Plan completes a project with what only the client can make, and shows what would change. It changes no service.
+func Plan(ctx context.Context, p Project) (planned Planned, err error) {
+	defer func() { err = p.suggestPrune(p.cli.HideInError(err)) }() // it can quote a value
+
+	if err := checkExternalNetworks(ctx, p.cli, p.stack); err != nil {
+		return planned, err
 	}
-	for i, m := range c.Mounts {
-		if m.Type == mount.TypeBind { // without a mount there, the image's VOLUME would take its place
-			c.Mounts[i] = mount.Mount{Type: mount.TypeTmpfs, Target: m.Target}
-		}
+	if err := p.runSecretCommands(ctx); err != nil {
+		return planned, err
 	}
+	if err := awaitData(ctx, p.session, p.opts.preview()); err != nil {
+		return planned, err
+	}
+	if err := p.upload(ctx); err != nil {
+		return planned, err
+	}
+
+	p.warnOfProductionValues(ctx)
+	warnOfSkippedMigrations(p.out, p.stack, p.before, p.scope.skippedMigrations)
+	warnOfStaleEnvMounts(p.out, p.stack)
+	warnOfBalancerDelay(ctx, p.session, p.stack, p.before)
+	p.images().warnOfDeletedDigests(ctx)
+
+	review, err := p.reviewPlan(ctx, newConsent(p.opts, p.before))
+	if err == nil && !review.isEmpty {
+		suggestImport(ctx, p.session, p.opts, p.stack, p.before)
+	}
+	return Planned{p, review}, err
 }
 
-// checkPlan submits the stack to a copy of the swarm, and shows the changes if the options call for that.
-func (d *Deployment) checkPlan(ctx context.Context) error {
-	d.cli.NoteOnServices(d.notes)
-
-	mayAsk := d.opts.Ask != nil && d.isComposeMode()
-	needsPlan := d.opts.ShowsProgress || mayAsk
-	switch {
-	case d.isDryRun:
-		return nil
-	case d.opts.Confirms:
-		return d.confirmPlan(ctx)
-	case !needsPlan && !d.hasLargeFiles(): // a refusal changes nothing
-		return nil
-	case d.opts.ShowsProgress && d.tryRepeat(ctx):
-		d.showOutline(nil, nil)
-		return nil
+// runSecretCommands gives the secrets that come from a command their content, and then cleans all.
+func (p Project) runSecretCommands(ctx context.Context) error {
+	values, err := p.opts.Commands.Run(ctx, p.stack.SecretCommands())
+	for secret, value := range values {
+		p.stack.SetSecret(secret, value)
 	}
-
-	// Only a tag that has moved makes a change that the plan cannot show without the registry.
-	p := forOutline
-	asksAlways := func(s swarm.ServiceSpec) bool { return d.chooseResolve(&s) == ResolveAlways }
-	if d.opts.ShowsProgress && slices.ContainsFunc(d.stack.Services, asksAlways) {
-		p = forReal
-	}
-
-	planned, changes, ok, err := d.planForUser(ctx, func() (shoalapi.Submitted, error) { return d.submit(ctx, p) })
-	if err != nil || !ok {
-		return err
-	}
-
-	if hasChanged, err := d.offerLoopback(ctx, planned.OpenDatabases); err != nil {
-		return err
-	} else if hasChanged {
-		return d.checkPlan(ctx)
-	}
-
-	if d.opts.ShowsProgress {
-		d.showOutline(changes, planned.Stages)
-		d.showPlanNotes(planned)
-	}
-
-	d.showHandChanges(planned.ChangesByHand)
-	return d.confirmLosses(ctx, planned.Findings)
-}
-
-func (d *Deployment) showOutline(changes []shoalapi.DryRunChange, stages []shoalapi.Stage) {
-	d.hasShownPlan, d.hasEmptyPlan = true, len(changes) == 0
-	if !d.opts.IsQuiet {
-		dryrun.PrintOutline(d.cli.Out(), changes)
-		d.printStages(d.cli.Out(), stages)
-	}
-	if left := d.leftovers(); len(left) > 0 && !d.opts.Prune && len(d.opts.Services) == 0 && d.redeploy == nil {
-		line := "Not part of this deploy, and kept without --prune: " + text.List(left)
-		d.progress.Printf("%s", progress.Wrap(line, "  "))
-	}
-}
-
-// confirmPlan shows the whole plan, and returns an error unless the user agrees.
-func (d *Deployment) confirmPlan(ctx context.Context) error {
-	var planned shoalapi.Submitted
-	changes, err := d.cli.DryRun(ctx, func() (err error) {
-		planned, err = d.submit(ctx, forReal)
-		return err
-	})
+	maskValues(p.cli, p.opts, p.before, p.stack)
 	if err != nil {
 		return err
 	}
-
-	if hasChanged, err := d.offerLoopback(ctx, planned.OpenDatabases); err != nil {
-		return err
-	} else if hasChanged {
-		return d.confirmPlan(ctx)
-	}
-
-	d.printFindings(planned.Findings)
-	dryrun.PrintChanges(ctx, d.cli.Out(), changes, dryrun.Planned)
-	if len(changes) == 0 {
-		d.showLimitations(planned)
-		return ErrNothingToConfirm
-	}
-
-	d.showHandChanges(planned.ChangesByHand)
-	d.printStages(d.cli.Out(), planned.Stages)
-	d.showPlanNotes(planned)
-	d.hasShownPlan = d.opts.ShowsProgress
-	fmt.Fprint(d.cli.Out(), "\nDeploy? [y/N] ")
-	if yes, err := prompt.ReadYes(ctx, d.cli.In()); yes || err != nil {
-		return err
-	}
-
-	return errors.New("not deployed")
+	return p.stack.CleanSecretVariables()
 }
 
-// printStages prints the order of a rollout, if it has one.
-func (d *Deployment) printStages(w io.Writer, stages []shoalapi.Stage) {
-	if len(stages) < 2 || !d.isComposeMode() {
-		return
+// upload gives the swarm the images and the copies of files that it lacks, and makes the services use them.
+func (p Project) upload(ctx context.Context) error {
+	if err := p.buildImages(ctx); err != nil {
+		return err
 	}
+	return p.sendCopies(ctx)
+}
 
-	for i, stage := range stages {
-		title := string(stage.Name)
-		if stage.Name == cluster.StageSteps {
-			title = "hooks and migrations"
+// buildImages finds the swarm's refusals, as of a port that is taken, before the user has waited for a build.
+func (p Project) buildImages(ctx context.Context) error {
+	return p.images().build(ctx, func() error {
+		if p.isDryRun || p.opts.onlyBuilds {
+			return nil
 		}
 
-		line := fmt.Sprintf("Stage %d, %s: %s", i+1, title, strings.Join(stage.Services, ", "))
-		fmt.Fprintln(w, progress.Wrap(line, "    "))
+		// An operator may name no image of the swarm outside the stack's repository.
+		for _, section := range p.stack.Builds() {
+			for _, service := range build.Users(p.stack, section) {
+				p.stack.Edit(service, func(spec *swarm.ServiceSpec) {
+					if c := spec.TaskTemplate.ContainerSpec; !section.IsIgnored && cluster.IsSwarmImage(c.Image) {
+						c.Image = cluster.StackImageName(p.stack.Name, service)
+					}
+				})
+			}
+		}
+
+		_, _, err := p.cli.Preflight(ctx, func() error {
+			_, err := p.submit(ctx, forRefusals, newConsent(p.opts, p.before))
+			return err
+		})
+		return err
+	})
+}
+
+func checkExternalNetworks(ctx context.Context, cli command.Cli, stack *compose.Stack) error {
+	for _, name := range stack.ExternalNetworks {
+		if !container.NetworkMode(name).IsUserDefined() {
+			continue // every node has it
+		}
+
+		found, err := cli.Client().NetworkInspect(ctx, name, client.NetworkInspectOptions{})
+		if errdefs.IsNotFound(err) {
+			return fmt.Errorf("network %q is declared as external, but could not be found. "+
+				"You need to create a swarm-scoped network before the stack is deployed", name)
+		}
+		if err != nil {
+			return err
+		}
+		if scope := found.Network.Scope; scope != "swarm" {
+			return fmt.Errorf("network %q is declared as external, but it is not in the right scope: %q instead of %q",
+				name, scope, "swarm")
+		}
 	}
+
+	return nil
+}
+
+// suggestPrune adds the way out to a refusal that names a service which has left the files. A renamed service meets
+// one, for its port.
+func (p Project) suggestPrune(err error) error {
+	if err == nil || !p.opts.ShowsProgress || p.scope.prunes || len(p.opts.Services) > 0 {
+		return err
+	}
+
+	for _, f := range daemon.FindingsOf(err) {
+		if r := f.Remedy; r.Action == shoalapi.ActionPrune && len(r.Targets) > 0 {
+			return fmt.Errorf("%w\n%s is not part of this deploy: --prune removes it", err, r.Targets[0])
+		}
+	}
+	return err
 }

@@ -8,10 +8,12 @@ import (
 	"regexp"
 	"slices"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/preview"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -28,8 +30,7 @@ var (
 )
 
 // describeCopies says which of production's volumes the preview has, and which of them are not scrubbed.
-func (d *Deployment) describeCopies() {
-	p := d.preview
+func describeCopies(out *output.Printer, p shoalapi.Preview) {
 	list := func(volumes []string) string {
 		var names []string
 		for _, volume := range volumes {
@@ -39,46 +40,47 @@ func (d *Deployment) describeCopies() {
 	}
 
 	if p.HasData() {
-		d.progress.Printf("%s", progress.Wrap("Volumes from "+p.Parent+": "+list(p.Copied), "  "))
+		out.Printf("%s", progress.Wrap("Volumes from "+p.Parent+": "+list(p.Copied), "  "))
 	}
 	if len(p.Unscrubbed) > 0 {
-		d.progress.Warnf("the preview has production's data unscrubbed in %s", list(p.Unscrubbed))
+		out.Warnf("the preview has production's data unscrubbed in %s", list(p.Unscrubbed))
 	}
 
 	for _, volume := range p.Dumps {
-		d.progress.Warnf("volume %s starts empty in the preview: it has a dump hook (%s), and dumps are not scrubbed",
+		out.Warnf("volume %s starts empty in the preview: it has a dump hook (%s), and dumps are not scrubbed",
 			p.ShortName(volume), cluster.LabelBefore)
 	}
 	for _, volume := range p.Unlisted {
-		d.progress.Warnf("volume %s starts empty in the preview: to copy it into new previews, an admin runs "+
+		out.Warnf("volume %s starts empty in the preview: to copy it into new previews, an admin runs "+
 			"'shoal stack previews %s --copy %[1]s'", p.ShortName(volume), p.Parent)
 	}
 	if len(p.Uncopied) > 0 {
-		d.progress.Warnf("the data in %s is not copied: it is no local volume of the stack alone", text.List(p.Uncopied))
+		out.Warnf("the data in %s is not copied: it is no local volume of the stack alone", text.List(p.Uncopied))
 	}
 }
 
 // warnOfProductionValues names the settings and files of a preview that still have one of production's host names,
 // which a reviewer's browser would call. It also names the env files that builds and mounts have taken.
-func (d *Deployment) warnOfProductionValues(ctx context.Context) error {
-	if d.preview.ID == "" {
-		return nil
+func (p Project) warnOfProductionValues(ctx context.Context) {
+	own := p.opts.preview()
+	if own.ID == "" {
+		return
 	}
 
 	places := map[string][]string{} // by host name
 	search := func(place, content string) {
-		if host := preview.FindHost(&d.preview.Preview, d.preview.ParentHosts, content); host != "" {
+		if host := preview.FindHost(&own.Preview, own.ParentHosts, content); host != "" {
 			places[host] = append(places[host], place)
 		}
 	}
 
-	texts := d.stack.Texts()
+	texts := p.stack.Texts()
 	for _, place := range slices.Sorted(maps.Keys(texts)) {
 		search(place, texts[place])
 	}
 
 	var envFiles []string
-	for _, path := range d.listSentFiles() {
+	for _, path := range listSmallFiles(p.listUploaded(ctx)) {
 		if envFileName.MatchString(filepath.Base(path)) {
 			envFiles = append(envFiles, source.ShortPath(path))
 		}
@@ -88,26 +90,17 @@ func (d *Deployment) warnOfProductionValues(ctx context.Context) error {
 	}
 
 	for _, host := range slices.Sorted(maps.Keys(places)) {
-		d.progress.Warnf("the preview still has production's host name %s in %s: see 'shoal docs previews'",
+		p.out.Warnf("the preview still has production's host name %s in %s: see 'shoal docs previews'",
 			host, text.ListSome(places[host], shownPlaces))
 	}
 	if len(envFiles) > 0 {
-		d.progress.Warnf("the preview's builds or mounts get %s: keep files with production's values out, "+
+		p.out.Warnf("the preview's builds or mounts get %s: keep files with production's values out, "+
 			"as with .dockerignore", text.ListSome(envFiles, shownPlaces))
 	}
-	return ctx.Err()
 }
 
-// listSentFiles returns the sorted paths of the small files that builds and mounts take, except for documentation.
-func (d *Deployment) listSentFiles() (paths []string) {
-	if d.opts.HasNoFolder || len(d.inputs) == 0 {
-		return nil
-	}
-
-	for _, list := range d.inputs[1:] { // the first has the files that the loader has read
-		paths = append(paths, list()...)
-	}
-
+// listSmallFiles returns the paths of small files, sorted, except for documentation.
+func listSmallFiles(paths []string) []string {
 	slices.Sort(paths)
 	return slices.DeleteFunc(slices.Compact(paths), func(path string) bool {
 		info, err := os.Lstat(path)

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -23,23 +24,24 @@ const tagLookupTimeout = time.Minute
 
 // Pull looks up the digests of the services' tags, and records the new ones for the next deploy from this folder. It
 // changes nothing in the swarm. After a failed lookup it records nothing, unless it ignores failures.
-func (d *Deployment) Pull(ctx context.Context, ignoresFailures bool) error {
-	if err := runSteps(ctx, d.findFiles, d.recognizePreview, d.readFiles, d.readPending, d.selectServices); err != nil {
+func Pull(ctx context.Context, cli *dryrun.Cli, opts Options, ignoresFailures bool) error {
+	p, err := loadForImages(ctx, cli, opts)
+	if err != nil {
 		return err
 	}
-	if len(d.current) == 0 && !slices.ContainsFunc(d.stack.Builds(), (*compose.Build).NamesRegistryImage) {
-		d.progress.Printf("Nothing to pull yet: at 'shoal compose up', each node pulls what it runs.")
+	if len(p.before.Services) == 0 && !slices.ContainsFunc(p.stack.Builds(), (*compose.Build).NamesRegistryImage) {
+		p.out.Printf("Nothing to pull yet: at 'shoal compose up', each node pulls what it runs.")
 		return nil
 	}
 
 	var errs []error
-	for _, spec := range d.stack.Services {
-		outcome, err := d.pullService(ctx, &spec)
+	for _, spec := range p.stack.Services {
+		outcome, err := p.images().pullService(ctx, &spec)
 		switch {
 		case err == nil:
-			d.progress.Printf("%s", progress.Wrap(strings.TrimPrefix(spec.Name, d.stack.Name+"_")+": "+outcome, "  "))
+			p.out.Printf("%s", progress.Wrap(strings.TrimPrefix(spec.Name, p.stack.Name+"_")+": "+outcome, "  "))
 		case ignoresFailures && ctx.Err() == nil:
-			d.progress.Warnf("%v", err)
+			p.out.Warnf("%v", err)
 		default:
 			errs = append(errs, err)
 		}
@@ -48,65 +50,65 @@ func (d *Deployment) Pull(ctx context.Context, ignoresFailures bool) error {
 	if len(errs) > 0 {
 		return fmt.Errorf("%w\nTo update the other images, add --ignore-pull-failures", errors.Join(errs...))
 	}
-	return d.writePending()
+	return p.pending.write()
 }
 
 // pullService looks up one service's tag, and describes the outcome.
-func (d *Deployment) pullService(ctx context.Context, spec *swarm.ServiceSpec) (string, error) {
+func (m images) pullService(ctx context.Context, spec *swarm.ServiceSpec) (string, error) {
 	image := cluster.ImageOf(spec)
 	tag, writtenDigest := cluster.SplitDigest(image)
-	i := slices.IndexFunc(d.stack.Builds(), func(b *compose.Build) bool {
-		return !b.IsIgnored && slices.Contains(build.Users(d.stack, b), strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
+	i := slices.IndexFunc(m.stack.Builds(), func(b *compose.Build) bool {
+		return !b.IsIgnored && slices.Contains(build.Users(m.stack, b), strings.TrimPrefix(spec.Name, m.stack.Name+"_"))
 	})
 
 	switch {
 	case i >= 0:
-		return d.pullBuildable(ctx, spec.Name, d.stack.Builds()[i])
+		return m.pullBuildable(ctx, spec.Name, m.stack.Builds()[i])
 	case tag == "" || writtenDigest != "":
 		return "skipped, because the file pins its digest", nil
-	case cluster.IsSwarmImage(image) || cluster.IsSwarmImage(d.deployedImage(spec.Name)):
+	case cluster.IsSwarmImage(image) || cluster.IsSwarmImage(m.before.Image(spec.Name)):
 		return "skipped, because its image is stored in the swarm", nil
-	case len(d.current) == 0:
+	case len(m.before.Services) == 0:
 		return "each node pulls " + tag + " at the first 'up'", nil
 	}
 
-	found, err := d.lookUpImage(ctx, image)
+	found, err := m.lookUpImage(ctx, image)
 	if err != nil {
 		return "", fmt.Errorf("service %s: %w", spec.Name, err)
 	}
 
-	d.setPending(spec.Name, found, image)
-	return d.describePulled(spec.Name, found), nil
+	m.pending.set(spec.Name, found, image)
+	return m.describePulled(spec.Name, found), nil
 }
 
 // pullBuildable is pullService for a service, given by its full name, that runs the image of a build section.
-func (d *Deployment) pullBuildable(ctx context.Context, service string, b *compose.Build) (string, error) {
-	if !d.opts.PullsBuildable || !d.isComposeMode() || !b.NamesRegistryImage() || b.ForbidsPull() {
+func (m images) pullBuildable(ctx context.Context, service string, b *compose.Build) (string, error) {
+	if !m.opts.PullsBuildable || !m.opts.Compose.IsComposeMode || !b.NamesRegistryImage() || b.ForbidsPull() {
 		return "skipped, because it is built", nil
 	}
 
-	found, err := d.lookUpImage(ctx, b.Image)
+	found, err := m.lookUpImage(ctx, b.Image)
 	switch {
 	case err == nil:
-		d.setPulledInsteadOfBuilt(service, found, b.Image, build.HashContext(ctx, d.stack, b))
-		return d.describePulled(service, found), nil
-	case ctx.Err() != nil, d.findRememberedContext(b) != "":
+		m.pending.setPulledInsteadOfBuilt(service, found, b.Image, build.HashContext(ctx, m.stack, b))
+		return m.describePulled(service, found), nil
+	case ctx.Err() != nil, m.findRememberedContext(b) != "":
 		return "", fmt.Errorf("service %s: %w", service, err)
 	}
 	return fmt.Sprintf("is built from its context: %v", err), nil // for Compose, that is no failure either
 }
 
-func (d *Deployment) describePulled(service, image string) string {
+func (m images) describePulled(service, image string) string {
 	tag, digest := cluster.SplitDigest(image)
-	if d.deployedImage(service) == image {
+	if m.before.Image(service) == image {
 		return tag + " is up to date"
 	}
 	return fmt.Sprintf("the next 'up' deploys %s@%s", tag, cluster.ShortDigest(digest))
 }
 
 // lookUpImage returns an image with the digest that its registry has for it.
-func (d *Deployment) lookUpImage(ctx context.Context, image string) (string, error) {
-	login, err := d.findLogin(image)
+func (m images) lookUpImage(ctx context.Context, image string) (string, error) {
+	login, err := m.findLogin(image)
 	if err != nil {
 		return "", err
 	}
@@ -115,7 +117,7 @@ func (d *Deployment) lookUpImage(ctx context.Context, image string) (string, err
 	defer cancel()
 
 	options := client.DistributionInspectOptions{EncodedRegistryAuth: login}
-	found, err := d.cli.Cli.Client().DistributionInspect(ctx, image, options)
+	found, err := m.cli.Cli.Client().DistributionInspect(ctx, image, options)
 	if err != nil {
 		return "", fmt.Errorf("cannot look up %s: %w", image, daemon.WithoutPreamble(err))
 	}

@@ -11,85 +11,88 @@ import (
 	"github.com/docker/go-units"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// Restore takes the stack's services and volumes back to a restore point, in place of Load, Plan and Apply. It prints
-// the plan, and goes on unless confirm returns an error.
-func (d *Deployment) Restore(ctx context.Context, request shoalapi.StackRestore, confirm func() error) error {
-	if err := d.readSwarm(ctx); err != nil {
-		return err
+// Restore takes a stack's services and volumes back to a restore point. It prints the plan, and goes on unless confirm
+// returns an error.
+func Restore(
+	ctx context.Context, cli *dryrun.Cli, opts Options, request shoalapi.StackRestore, confirm func() error,
+) (s Submitted, err error) {
+	s = Submitted{session: newSession(cli, opts), opts: opts}
+	s.before, err = observe.ReadStack(ctx, cli, opts.Stack)
+	if err != nil {
+		return s, err
 	}
 
-	request.Allow, request.OnlyPlans = d.opts.Allow, true
-	plan, err := d.postRestore(ctx, request)
+	post := func(ctx context.Context) (plan shoalapi.StackRestorePlan, err error) {
+		err = daemon.SendJSON(ctx, cli, http.MethodPost, shoalapi.PathStackRestore.For(opts.Stack), request, &plan)
+		return plan, daemon.WithoutPreamble(err)
+	}
+
+	request.Allow, request.OnlyPlans = opts.Allow, true
+	plan, err := post(ctx)
 	if err != nil {
-		return err
+		return s, err
 	}
 	if plan.IsUnderWay {
-		d.submitted = plan.Submitted
-		d.progress.Printf("%s is already going back to revision %d.", d.opts.Stack, plan.Revision)
-		return nil
+		s.Submitted = plan.Submitted
+		s.out.Printf("%s is already going back to revision %d.", opts.Stack, plan.Revision)
+		return s, nil
 	}
 
-	if findAcceptance(plan.Findings) != "" && d.opts.Ask != nil {
-		if err := d.askToAccept(ctx, plan.Findings); err != nil {
-			return err
+	if findAcceptance(plan.Findings) != "" && opts.Ask != nil {
+		accepted, err := askToAccept(ctx, s.out, newConsent(opts, s.before), plan.Findings)
+		if err != nil {
+			return s, err
 		}
-		request.Allow = d.opts.Allow
+		request.Allow = accepted.allow
 	}
 
 	request.OnlyPlans, request.Point, request.PlannedOn = false, plan.Point, &plan.PlannedOn
 	if len(plan.Uncovered) > 0 || len(shoalapi.ListAllowValues(plan.Findings, shoalapi.SeverityRefusal)) > 0 {
 		// The swarm words the refusal, and a dry run makes sure that nothing can begin without the question.
-		if err := d.tryRestore(ctx, request); err != nil {
+		try := func() error {
+			_, err := post(ctx)
 			return err
+		}
+		if s.isDryRun {
+			err = try()
+		} else {
+			_, _, err = cli.Preflight(ctx, try)
+		}
+		if err != nil {
+			return s, err
 		}
 	}
 
-	printRestorePlan(d.cli.Cli.Out(), d.opts.Stack, plan, time.Now())
-	d.showHandChanges(plan.ChangesByHand)
-	d.printFindings(plan.Findings)
+	printRestorePlan(cli.Cli.Out(), opts.Stack, plan, time.Now())
+	s.out.PrintHandChanges(opts.Stack, plan.ChangesByHand)
+	s.out.PrintFindings(plan.Findings)
 	if err := confirm(); err != nil {
-		return err
+		return s, err
 	}
 
-	d.started, d.hasShownPlan, d.nextSteps = time.Now(), true, plan.NextSteps
-	return d.send(ctx, func(ctx context.Context) (shoalapi.Submitted, error) {
-		begun, err := d.postRestore(ctx, request)
+	s.started = time.Now()
+	s, err = s.send(ctx, true, func(ctx context.Context) (shoalapi.Submitted, error) {
+		begun, err := post(ctx)
 		begun.RolledBackTo = 0 // the plan has said so
 		return begun.Submitted, err
 	})
-}
-
-// tryRestore sends a request to a copy of the swarm.
-func (d *Deployment) tryRestore(ctx context.Context, request shoalapi.StackRestore) error {
-	post := func() error {
-		_, err := d.postRestore(ctx, request)
-		return err
-	}
-	if d.isDryRun {
-		return post()
+	if err != nil || s.isDryRun {
+		return s, err
 	}
 
-	_, _, err := d.cli.Preflight(ctx, post)
-	return err
-}
-
-func (d *Deployment) postRestore(ctx context.Context, r shoalapi.StackRestore) (shoalapi.StackRestorePlan, error) {
-	var plan shoalapi.StackRestorePlan
-	err := daemon.SendJSON(ctx, d.cli, http.MethodPost, shoalapi.PathStackRestore.For(d.opts.Stack), r, &plan)
-	return plan, daemon.WithoutPreamble(err)
-}
-
-// PrintNextSteps prints what a restore leaves to the user.
-func (d *Deployment) PrintNextSteps() {
-	for _, step := range d.nextSteps {
-		d.progress.Printf("%s", progress.Wrap(daemon.Printable(step), "  "))
+	// A service may well fail until its dump is loaded, so the steps come before the wait.
+	for _, step := range plan.NextSteps {
+		s.out.Printf("%s", progress.Wrap(daemon.Printable(step), "  "))
 	}
+	return s, nil
 }
 
 func printRestorePlan(w io.Writer, stack string, plan shoalapi.StackRestorePlan, now time.Time) {

@@ -12,99 +12,87 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// scaleServices applies [Options.Replicas].
-func (d *Deployment) scaleServices(context.Context) error {
-	specs := specsByName(d.stack.Services)
-	for _, name := range slices.Sorted(maps.Keys(d.opts.Replicas)) {
-		spec, ok := specs[d.stack.Name+"_"+name]
-		switch {
-		case !ok:
-			return fmt.Errorf("no such service: %s: see 'shoal compose config --services'", name)
-		case spec.Mode.Replicated == nil, cluster.Autoscales(&spec):
-			return fmt.Errorf("%s is global, a job or autoscaled: deploy it as the files have it", name)
-		}
-
-		d.stack.Edit(name, func(s *swarm.ServiceSpec) { s.Mode.Replicated.Replicas = new(d.opts.Replicas[name]) })
-	}
-	return nil
-}
-
-// selectServices narrows the deploy to [Options.Services]. It comes after the choices that look at the whole stack, so
-// that each service gets the spec that a whole deploy would give it.
-func (d *Deployment) selectServices(ctx context.Context) error {
+// selectServices returns the project with only [Options.Services].
+func (p Project) selectServices(ctx context.Context) (Project, error) {
 	switch {
-	case len(d.opts.Services) == 0:
-		return nil
-	case d.opts.Prune:
-		return errors.New("only a deploy of the whole stack removes services: name none")
-	case d.opts.AcceptsCorrections:
-		return errors.New("only a deploy of the whole stack corrects misread values: name no service")
-	case len(d.current) > 0 && (modeOf(d.current) == compose.ModeCompose) != d.isComposeMode():
-		return errors.New("only a deploy of the whole stack changes its compatibility mode: name no service")
+	case len(p.opts.Services) == 0:
+		return p, nil
+	case p.opts.Prune:
+		return p, errors.New("only a deploy of the whole stack removes services: name none")
+	case p.opts.AcceptsCorrections:
+		return p, errors.New("only a deploy of the whole stack corrects misread values: name no service")
+	case len(p.before.Services) > 0 && (modeOf(p.before.Services) == compose.ModeCompose) != p.stack.IsComposeMode():
+		return p, errors.New("only a deploy of the whole stack changes its compatibility mode: name no service")
 	}
 
-	chosen, err := d.chooseServices()
+	chosen, err := chooseServices(p.opts, p.stack, p.before)
 	if err != nil {
-		return err
+		return p, err
 	}
 
-	d.skippedMigrations = d.findSkippedMigrations(chosen)
+	chosen = addSharers(chosen, p.binds, p.before)
+	p.scope.skippedMigrations = findSkippedMigrations(p.stack, chosen)
 
 	isChosen := func(service string) bool { return slices.Contains(chosen, service) }
-	for _, b := range d.stack.Builds() {
-		b.IsIgnored = b.IsIgnored || !slices.ContainsFunc(build.Users(d.stack, b), isChosen)
+	for _, b := range p.stack.Builds() {
+		b.IsIgnored = b.IsIgnored || !slices.ContainsFunc(build.Users(p.stack, b), isChosen)
 	}
 
-	d.binds = slices.DeleteFunc(d.binds, func(c files.Choice) bool { return !isChosen(c.Bind.Service) })
-	d.stack.Services = slices.DeleteFunc(d.stack.Services, func(s swarm.ServiceSpec) bool {
-		return !isChosen(strings.TrimPrefix(s.Name, d.stack.Name+"_"))
+	p.binds = slices.DeleteFunc(p.binds, func(c files.Choice) bool { return !isChosen(c.Bind.Service) })
+	p.stack.Services = slices.DeleteFunc(p.stack.Services, func(s swarm.ServiceSpec) bool {
+		return !isChosen(strings.TrimPrefix(s.Name, p.stack.Name+"_"))
 	})
 
 	// With --no-deps, a service would wait forever for a dependency that does not exist.
-	declared := d.stack.Outline().Keys("services")
-	for _, spec := range d.stack.Services {
+	declared := p.stack.Outline().Keys("services")
+	for _, spec := range p.stack.Services {
 		cluster.DropDependencies(spec.Labels, func(service string) bool {
-			return slices.Contains(declared, service) && !isChosen(service) && !d.isDeployed(service)
+			return slices.Contains(declared, service) && !isChosen(service) && !p.before.Has(service)
 		})
 	}
 
-	return d.checkSelection(ctx, chosen)
+	return p, p.checkSelection(ctx, chosen)
 }
 
-// isDeployed reports whether the swarm has the service with this name in the files.
-func (d *Deployment) isDeployed(service string) bool {
-	return d.current[d.stack.Name+"_"+service].ID != ""
+// scope is what a deploy does about the services that it leaves out.
+type scope struct {
+	prunes bool
+	// kept names those that the files declare, unless the user prunes them too. The swarm must not take a new service
+	// for one of them under another name.
+	kept              []string
+	skippedMigrations map[string][]string // see findSkippedMigrations
 }
 
-// planOrphans turns [Options.RemovesOrphans] into a prune that spares the services which the files declare.
-func (d *Deployment) planOrphans(context.Context) error {
-	if !d.opts.RemovesOrphans || d.opts.Prune {
-		return nil
+// planPrune returns the project's scope with its prune. [Options.RemovesOrphans] is a prune that spares the services
+// which the files declare.
+func (p Project) planPrune(ctx context.Context) (scope, error) {
+	declared, orphans := splitLeftovers(p.stack, p.before)
+	spared, disabled, err := spareProfiles(ctx, p.session, p.opts, declared)
+
+	s := p.scope
+	s.prunes = p.opts.Prune
+	if p.opts.RemovesOrphans && !p.opts.Prune {
+		s.prunes, spared = len(orphans) > 0, append(spared, declared...)
 	}
-
-	spared, orphans := d.splitLeftovers()
-	d.spared = spared
-	d.opts.Prune = len(orphans) > 0
-	return nil
+	if !s.prunes || len(spared) > 0 {
+		s.kept = listKept(p.stack, disabled)
+	}
+	return s, err
 }
 
-// listKept names the services that the files declare and this deploy leaves out, unless the user prunes those too. The
-// swarm must not take a new service for one of them under another name.
-func (d *Deployment) listKept() (names []string) {
-	if d.opts.Prune && len(d.spared) == 0 {
-		return nil
-	}
-
-	for _, key := range d.stack.Outline().Keys("services") {
-		name := d.stack.Name + "_" + key
-		isSubmitted := slices.ContainsFunc(d.stack.Services, func(s swarm.ServiceSpec) bool { return s.Name == name })
-		if !isSubmitted && !slices.Contains(d.disabled, name) {
+// listKept names the services that the files declare and the stack lacks, except for the disabled ones.
+func listKept(stack *compose.Stack, disabled []string) (names []string) {
+	submitted := specsByName(stack.Services)
+	for _, key := range stack.Outline().Keys("services") {
+		name := stack.Name + "_" + key
+		if _, isSubmitted := submitted[name]; !isSubmitted && !slices.Contains(disabled, name) {
 			names = append(names, name)
 		}
 	}
@@ -112,10 +100,10 @@ func (d *Deployment) listKept() (names []string) {
 }
 
 // splitLeftovers divides the services that are not part of this deploy by whether the files declare them.
-func (d *Deployment) splitLeftovers() (declared, orphans []string) {
-	keys := d.stack.Outline().Keys("services")
-	for _, name := range d.leftovers() {
-		if slices.Contains(keys, strings.TrimPrefix(name, d.stack.Name+"_")) {
+func splitLeftovers(stack *compose.Stack, before deployed.Stack) (declared, orphans []string) {
+	keys := stack.Outline().Keys("services")
+	for _, name := range before.ListOthers(stack.Services) {
+		if slices.Contains(keys, strings.TrimPrefix(name, stack.Name+"_")) {
 			declared = append(declared, name)
 		} else {
 			orphans = append(orphans, name)
@@ -125,13 +113,13 @@ func (d *Deployment) splitLeftovers() (declared, orphans []string) {
 }
 
 // chooseServices returns the named services and those that they depend on, by their names in the files.
-func (d *Deployment) chooseServices() ([]string, error) {
+func chooseServices(opts Options, stack *compose.Stack, before deployed.Stack) ([]string, error) {
 	needs := map[string][]cluster.Dependency{}
-	for _, s := range d.stack.Services {
-		needs[strings.TrimPrefix(s.Name, d.stack.Name+"_")], _ = cluster.ParseDependencies(s.Labels) // Load has checked
+	for _, s := range stack.Services {
+		needs[strings.TrimPrefix(s.Name, stack.Name+"_")], _ = cluster.ParseDependencies(s.Labels) // Load has checked
 	}
 
-	chosen := slices.Clone(d.opts.Services)
+	chosen := slices.Clone(opts.Services)
 	for _, name := range chosen {
 		if _, ok := needs[name]; !ok {
 			return nil, fmt.Errorf("no such service: %s: the files have %s\n--profile adds services, and -p names the stack",
@@ -139,27 +127,27 @@ func (d *Deployment) chooseServices() ([]string, error) {
 		}
 	}
 
-	for i := 0; i < len(chosen) && !d.opts.SkipsDependencies; i++ {
+	for i := 0; i < len(chosen) && !opts.SkipsDependencies; i++ {
 		for _, dependency := range needs[chosen[i]] {
-			isKept := d.opts.KeepsDependencies && d.isDeployed(dependency.Service)
+			isKept := opts.KeepsDependencies && before.Has(dependency.Service)
 			if !isKept && !slices.Contains(chosen, dependency.Service) {
 				chosen = append(chosen, dependency.Service)
 			}
 		}
 	}
-	return d.addSharers(chosen), nil
+	return chosen, nil
 }
 
 // addSharers adds the deployed services that fill a volume together with a chosen one. Their next task would otherwise
 // bring the earlier files back.
-func (d *Deployment) addSharers(chosen []string) []string {
+func addSharers(chosen []string, binds []files.Choice, before deployed.Stack) []string {
 	for i := 0; i < len(chosen); i++ {
-		for _, other := range d.binds {
+		for _, other := range binds {
 			service := other.Bind.Service
-			shares := slices.ContainsFunc(d.binds, func(c files.Choice) bool {
+			shares := slices.ContainsFunc(binds, func(c files.Choice) bool {
 				return c.Filling != nil && c.Bind.Service == chosen[i] && c.Bind.Source == other.Bind.Source
 			})
-			if shares && !slices.Contains(chosen, service) && d.isDeployed(service) {
+			if shares && !slices.Contains(chosen, service) && before.Has(service) {
 				chosen = append(chosen, service)
 			}
 		}

@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,17 +9,20 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
 // findSkippedMigrations returns, for each chosen service, the services with the same code whose migrations the deploy
 // leaves out. All names are those of the files. The stack must still have all its services.
-func (d *Deployment) findSkippedMigrations(chosen []string) map[string][]string {
+func findSkippedMigrations(stack *compose.Stack, chosen []string) map[string][]string {
 	origins := map[string]string{} // of each service's code: an image, or a build context
 	var migrating []string
-	for _, spec := range d.stack.Services {
-		name := strings.TrimPrefix(spec.Name, d.stack.Name+"_")
+	for _, spec := range stack.Services {
+		name := strings.TrimPrefix(spec.Name, stack.Name+"_")
 		origins[name] = cluster.ImageOf(&spec)
 		if len(cluster.HooksOf(&spec.TaskTemplate, cluster.LabelPreStart)) > 0 {
 			migrating = append(migrating, name)
@@ -34,11 +36,11 @@ func (d *Deployment) findSkippedMigrations(chosen []string) map[string][]string 
 		}
 	}
 
-	for _, b := range d.stack.Builds() {
+	for _, b := range stack.Builds() {
 		if b.IsIgnored {
 			continue
 		}
-		for _, user := range build.Users(d.stack, b) {
+		for _, user := range build.Users(stack, b) {
 			origins[user] = cmp.Or(b.Context, b.Recipe.Remote)
 		}
 	}
@@ -56,19 +58,21 @@ func (d *Deployment) findSkippedMigrations(chosen []string) map[string][]string 
 
 // warnOfSkippedMigrations names the services that would get new code ahead of its migrations. The images must have been
 // built.
-func (d *Deployment) warnOfSkippedMigrations(context.Context) error {
-	prefix := d.stack.Name + "_"
-	for _, spec := range d.stack.Services {
+func warnOfSkippedMigrations(
+	out *output.Printer, stack *compose.Stack, before deployed.Stack, skipped map[string][]string,
+) {
+	prefix := stack.Name + "_"
+	for _, spec := range stack.Services {
 		name := strings.TrimPrefix(spec.Name, prefix)
-		hasCode := func(service string) bool { return runsImage(d.current[prefix+service], cluster.ImageOf(&spec)) }
+		image := cluster.ImageOf(&spec)
+		hasCode := func(service string) bool { return runsImage(before.Services[prefix+service], image) }
 
-		behind := slices.DeleteFunc(slices.Clone(d.skippedMigrations[name]), hasCode)
+		behind := slices.DeleteFunc(slices.Clone(skipped[name]), hasCode)
 		if len(behind) > 0 && !hasCode(name) {
-			fmt.Fprintf(d.warnings, "WARNING: %s gets a new image, but the migrations of %s do not run in this deploy. "+
+			fmt.Fprintf(out.Err(), "WARNING: %s gets a new image, but the migrations of %s do not run in this deploy. "+
 				"If the new code needs them, run 'shoal deploy %s %[1]s'\n", name, text.List(behind), strings.Join(behind, " "))
 		}
 	}
-	return nil
 }
 
 // runsImage reports whether a deployed service has the image. Built images of two services differ in name, so a digest

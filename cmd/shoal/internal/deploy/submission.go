@@ -1,18 +1,26 @@
 package deploy
 
 import (
+	"context"
+	"errors"
+	"fmt"
 	"maps"
+	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/distribution/reference"
-	"github.com/docker/cli/cli/command"
-	"github.com/docker/cli/cli/compose/convert"
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -28,42 +36,42 @@ const (
 )
 
 // newSubmission returns the stack as the swarm takes it.
-func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
+func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, error) {
 	isOwnGuard := func(guard string) bool { return guard == AllowUntracked }
 	sub := shoalapi.Submission{
-		Secrets:       d.stack.Secrets,
-		Configs:       d.stack.Configs,
-		Prune:         d.opts.Prune,
-		Keep:          d.listKept(),
-		OnlyRepeats:   p == forRepeat,
-		IsForCommand:  d.opts.IsForCommand,
-		RunsJobs:      d.opts.RunsJobs,
-		TakesRejected: d.opts.Resolve == ResolveAlways,
-		Allow:         slices.DeleteFunc(slices.Clone(d.opts.Allow), isOwnGuard),
-		OnlyWarns:     d.opts.WarnsInSwarmMode && !d.isComposeMode(),
-		ListsLosses:   d.opts.ListsLosses,
-		LoopbackPorts: d.opts.LoopbackPorts,
-		IsUnfinished:  p == forRefusals,
-		Commit:        d.opts.Commit,
-		Warnings:      d.OwnWarnings(),
+		Secrets:       p.stack.Secrets,
+		Configs:       p.stack.Configs,
+		Prune:         p.scope.prunes,
+		Keep:          p.scope.kept,
+		OnlyRepeats:   why == forRepeat,
+		IsForCommand:  p.opts.IsForCommand,
+		RunsJobs:      p.opts.RunsJobs,
+		TakesRejected: p.opts.Resolve == ResolveAlways,
+		Allow:         slices.DeleteFunc(slices.Clone(c.allow), isOwnGuard),
+		OnlyWarns:     p.opts.WarnsInSwarmMode && !p.opts.Compose.IsComposeMode,
+		ListsLosses:   c.listsLosses,
+		LoopbackPorts: c.loopbackPorts,
+		IsUnfinished:  why == forRefusals,
+		Commit:        p.opts.Commit,
+		Warnings:      p.out.OwnWarnings(),
 	}
-	sub.Files, sub.Attachments = d.stack.Files()
-	sub.ExternalVolumes = d.stack.ExternalVolumes()
-	sub.ShowLimitations = d.chooseShowLimitations()
-	if d.preview.ID != "" { // the swarm makes its secrets
-		sub.Mark, sub.Secrets = d.preview.Mark, nil
+	sub.Files, sub.Attachments = p.stack.Files()
+	sub.ExternalVolumes = p.stack.ExternalVolumes()
+	sub.ShowLimitations = p.chooseShowLimitations()
+	if p.opts.preview().ID != "" { // the swarm makes its secrets
+		sub.Mark, sub.Secrets = p.opts.preview().Mark, nil
 	}
-	if d.redeploy == nil { // a change of variables keeps every stop
-		sub.PlannedRunning = d.plannedRunning
+	if p.opts.redeploy == nil { // a change of variables keeps every stop
+		sub.PlannedRunning = c.running
 	}
-	if !d.cli.InDryRun() {
-		sub.PlannedOn = new(deployed.Latest(d.state).Number)
+	if !p.cli.InDryRun() {
+		sub.PlannedOn = new(deployed.Latest(p.before.State).Number)
 	}
 
-	d.addVariables(&sub)
+	p.addVariables(&sub)
 
-	for _, name := range slices.Sorted(maps.Keys(d.stack.Networks)) {
-		n := d.stack.Networks[name]
+	for _, name := range slices.Sorted(maps.Keys(p.stack.Networks)) {
+		n := p.stack.Networks[name]
 		sub.Networks = append(sub.Networks, network.CreateRequest{
 			Name:       name,
 			Driver:     n.Driver,
@@ -78,8 +86,8 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		})
 	}
 
-	for _, spec := range d.stack.Services {
-		s, err := d.completeService(*cluster.CloneSpec(&spec), p)
+	for _, spec := range p.stack.Services {
+		s, err := p.completeService(*cluster.CloneSpec(&spec), why)
 		if err != nil {
 			return sub, err
 		}
@@ -87,30 +95,30 @@ func (d *Deployment) newSubmission(p purpose) (shoalapi.Submission, error) {
 		sub.Services = append(sub.Services, s)
 	}
 
-	if len(d.opts.Services) > 0 {
+	if len(p.opts.Services) > 0 {
 		dropUnusedFiles(&sub)
 	}
 	return sub, nil
 }
 
-func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalapi.SubmittedService, error) {
+func (p Project) completeService(spec swarm.ServiceSpec, why purpose) (shoalapi.SubmittedService, error) {
 	c := spec.TaskTemplate.ContainerSpec
-	daemon.AddProxies(d.cli, c)
-	if p == forRefusals {
+	daemon.AddProxies(p.cli, c)
+	if why == forRefusals {
 		fillInUnmade(c)
 	}
-	if d.isDryRun {
-		keepUnmigratedLabels(&spec, new(d.current[spec.Name].Spec))
+	if p.isDryRun {
+		keepUnmigratedLabels(&spec, new(p.before.Services[spec.Name].Spec))
 	}
 
 	// A preview must not make production's name ambiguous.
-	name := d.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, d.stack.Name+"_"))
-	if name != "" && cluster.IsComposeMode(spec.Labels) && d.preview.ID == "" {
+	name := p.stack.Outline().ContainerName(strings.TrimPrefix(spec.Name, p.stack.Name+"_"))
+	if name != "" && cluster.IsComposeMode(spec.Labels) && p.opts.preview().ID == "" {
 		spec.Labels[cluster.LabelContainerName] = name
 	}
 
-	login, err := d.findLogin(c.Image)
-	resolve, isLive := d.chooseImage(&spec, p >= forOutline)
+	login, err := p.findLogin(c.Image)
+	resolve, isLive := p.images().chooseImage(&spec, why >= forOutline)
 	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
 		c.Image = reference.FamiliarString(reference.TagNameOnly(named))
 	}
@@ -119,87 +127,102 @@ func (d *Deployment) completeService(spec swarm.ServiceSpec, p purpose) (shoalap
 		Login:        login,
 		Resolve:      resolve,
 		HasLiveImage: isLive,
-		SingleFiles:  d.listSingleFiles(spec.Name),
+		SingleFiles:  listSingleFiles(p.binds, strings.TrimPrefix(spec.Name, p.stack.Name+"_")),
 	}, err
 }
 
 // listSingleFiles returns the targets of a service's mounts that are one file of the project.
-func (d *Deployment) listSingleFiles(service string) (targets []string) {
-	for _, c := range d.binds {
-		if d.stack.Name+"_"+c.Bind.Service == service && c.IsSingleFile() {
+func listSingleFiles(binds []files.Choice, service string) (targets []string) {
+	for _, c := range binds {
+		if c.Bind.Service == service && c.IsSingleFile() {
 			targets = append(targets, c.Bind.Target)
 		}
 	}
 	return targets
 }
 
-// findLogin returns the X-Registry-Auth header for an image.
-func (d *Deployment) findLogin(image string) (string, error) {
-	if d.opts.Logins == SendNoLogins || cluster.IsSwarmImage(image) {
-		return "", nil
-	}
-
-	registry := cluster.Registry(image)
-	if auth, ok := d.logins[registry]; ok { // a credential helper can take a second
-		return auth, nil
-	}
-
-	auth, err := command.RetrieveAuthTokenFromImage(d.cli.ConfigFile(), image)
+// chooseShowLimitations returns [shoalapi.Submission.ShowLimitations]. A deploy that prints no plan must not ask for
+// them, or the swarm would count them as shown.
+func (p Project) chooseShowLimitations() string {
 	switch {
-	case d.opts.Logins == ReplaceLogins:
+	case p.opts.IsQuiet:
+		return ""
+	case p.isDryRun, p.opts.Confirms:
+		return shoalapi.ShowAlways
+	case p.opts.ShowsProgress:
+		return shoalapi.ShowIfChanged
+	}
+	return ""
+}
+
+func (p Project) submit(ctx context.Context, why purpose, c consent) (result shoalapi.Submitted, err error) {
+	sub, err := p.newSubmission(why, c)
+	if err != nil {
+		return result, err
+	}
+
+	var stored []string
+	if hasLargeFiles(p.stack) {
+		stored, err = storeFiles(ctx, p.cli.Client(), sub)
 		if err != nil {
-			return "", err
+			return result, err
 		}
-	case err != nil:
-		d.progress.Warnf("no login is sent for %s: %v", registry, err)
-	case !cluster.HasLogin(auth):
-		auth = ""
+		sub.Secrets, sub.Configs = nil, nil
 	}
 
-	d.logins[registry] = auth
-	return auth, nil
+	sub.Inputs = p.describeInputs()
+	sub.OmittedFiles = append(p.stack.ListOmitted(p.before.State.Source.Files), p.provenance.ignoredFiles...)
+	sub.AddedFiles = p.opts.Compose.ListAddedOverrides(p.before.State.Source)
+	sub.MissingFiles = p.provenance.ignoredInCopies.Missing
+	result, err = post(ctx, p.cli, shoalapi.PathStackRevisions, p.opts.Stack, sub)
+	if err != nil {
+		return result, err
+	}
+	if !p.cli.InDryRun() {
+		p.provenance.ignoredInCopies.SaveInClones()
+	}
+
+	result.Actions = append(stored, result.Actions...)
+	for _, warning := range findIdleSettings(p.stack, sub) {
+		finding := shoalapi.PlanFinding{Severity: shoalapi.SeverityWarning, Text: warning}
+		result.Findings = append(result.Findings, finding)
+	}
+	return result, nil
 }
 
-// chooseResolve returns [Options.Resolve] for one service. `pull_policy: always` is --pull for that service. It does
-// not apply to a change of variables or to a one-off command, which must leave the running code as it is.
-func (d *Deployment) chooseResolve(spec *swarm.ServiceSpec) string {
-	isDeploy := d.redeploy == nil && !d.opts.IsForCommand && !d.onlyCompares
-	service := strings.TrimPrefix(spec.Name, d.stack.Name+"_")
-	if isDeploy && d.opts.Resolve == ResolveChanged && d.stack.PullsAlways(service) {
-		return ResolveAlways
+// findIdleSettings names the labels and options without effect in a submission's networks, secrets and configs.
+func findIdleSettings(stack *compose.Stack, sub shoalapi.Submission) (warnings []string) {
+	for _, n := range sub.Networks {
+		warnings = append(warnings, daemon.NetworkWarnings(n.Name, stack.Networks[n.Name])...)
 	}
-	return d.opts.Resolve
+	for _, s := range sub.Secrets {
+		warnings = append(warnings, cluster.LabelWarnings(s.Labels, cluster.OnSecret, "secret "+s.Name)...)
+	}
+	for _, c := range sub.Configs {
+		warnings = append(warnings, cluster.LabelWarnings(c.Labels, cluster.OnConfig, "config "+c.Name)...)
+	}
+	return warnings
 }
 
-// chooseImage applies [Options.Resolve] to spec. It reports whether the swarm is to ask the registry, and
-// whether spec has got the image that the service has now.
-func (d *Deployment) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (asksRegistry, isLive bool) {
-	if d.usePulledImage(spec, skipsRegistry) {
-		return !skipsRegistry, false
+func post(
+	ctx context.Context, cli *dryrun.Cli, path shoalapi.Pattern, stack string, body any,
+) (result shoalapi.Submitted, err error) {
+	err = daemon.SendJSON(ctx, cli, http.MethodPost, path.For(stack), body, &result)
+	if _, isLost := errors.AsType[*url.Error](err); (isLost || client.IsErrConnectionFailed(err)) && !cli.InDryRun() {
+		return result, fmt.Errorf("%w\nThe swarm has all of it or nothing: see 'shoal stack history %s'", err, stack)
 	}
+	return result, daemon.WithoutPreamble(err)
+}
 
-	c, old, resolve := spec.TaskTemplate.ContainerSpec, d.current[spec.Name].Spec, d.chooseResolve(spec)
-	leavesBuild := spec.Labels[labelBuildContext] != "" && cluster.IsSwarmImage(cluster.ImageOf(&old))
-	isSame := old.Labels[convert.LabelImage] == c.Image && !leavesBuild
-
-	if isSame && cluster.IsSwarmTag(cluster.ImageOf(&old)) { // the manager answers from its records
-		skipsRegistry = false
-		if d.opts.TakesPushes {
-			resolve = ResolveAlways
+// fillInUnmade gives a container stand-ins for an image that is yet to be built, and for its binds, which may
+// yet become copies. A dry run accepts any digest.
+func fillInUnmade(c *swarm.ContainerSpec) {
+	if cluster.IsSwarmImage(c.Image) && cluster.SwarmImageID(c.Image) == "" {
+		c.Image += "@sha256:" + strings.Repeat("0", 64)
+	}
+	for i, m := range c.Mounts {
+		if m.Type == mount.TypeBind { // without a mount there, the image's VOLUME would take its place
+			c.Mounts[i] = mount.Mount{Type: mount.TypeTmpfs, Target: m.Target}
 		}
 	}
-
-	switch {
-	case cluster.IsSwarmImage(c.Image): // no registry knows it
-		return false, false
-	case isSame && (resolve != ResolveAlways || skipsRegistry):
-		c.Image = old.TaskTemplate.ContainerSpec.Image // keep the digest
-		placement, had := spec.TaskTemplate.Placement, old.TaskTemplate.Placement
-		isPinned := strings.Contains(c.Image, "@")
-		if resolve != ResolveNever && len(placement.Platforms) == 0 && had != nil && isPinned {
-			placement.Platforms = had.Platforms // they came with the digest; losing them would replace the tasks
-		}
-		return false, true
-	}
-	return resolve != ResolveNever && !skipsRegistry, false
 }

@@ -16,7 +16,9 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -65,85 +67,71 @@ func (s VariableStore) RemoveAll(ctx context.Context) error {
 	return daemon.WithoutPreamble(daemon.SendJSON(ctx, s.Cli, http.MethodDelete, s.path(), nil, nil))
 }
 
-// readVariables gives the loader what the swarm has of the stack's variables and secrets. It follows readSwarm, which
-// tells whether a request is needed.
-func (d *Deployment) readVariables(ctx context.Context) (err error) {
-	opts := &d.opts.Compose
-	opts.OnMissingVariables = func(names []string) { d.missingVariables = names }
-	for _, s := range d.current {
+// readVariables returns the options with what the swarm has of the stack's variables and secrets.
+func readVariables(ctx context.Context, cli *dryrun.Cli, opts Options, before deployed.Stack) (_ Options, err error) {
+	for _, s := range before.Services {
 		for _, ref := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Secrets {
-			opts.DeployedSecrets = append(opts.DeployedSecrets, ref.SecretName)
+			opts.Compose.DeployedSecrets = append(opts.Compose.DeployedSecrets, ref.SecretName)
 		}
 	}
 
-	opts.HasKeptSecret = func(name string) bool {
+	opts.Compose.HasKeptSecret = func(name string) bool {
 		// After an error, the deploy fails for the missing file.
-		list, _ := d.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(d.opts.Stack)})
+		list, _ := cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(opts.Stack)})
 		return slices.ContainsFunc(list.Items, func(s swarm.Secret) bool { return s.Spec.Name == name })
 	}
 
-	if d.state.HasVariables {
-		opts.Stored, err = VariableStore{Cli: d.cli, Stack: d.opts.Stack}.Fetch(ctx, true)
+	if before.State.HasVariables {
+		opts.Compose.Stored, err = VariableStore{Cli: cli, Stack: opts.Stack}.Fetch(ctx, true)
 	}
-	if len(opts.Stored.Files) > 0 {
-		d.cli.HideValuesFromScripts()
-		d.updateMask()
+	if len(opts.Compose.Stored.Files) > 0 {
+		cli.HideValuesFromScripts()
+		maskValues(cli, opts, before, nil)
 	}
 	if err != nil {
-		return err
+		return opts, err
 	}
-	return d.useStoredFiles(ctx)
+
+	// A stored COMPOSE_FILE replaces the files that were found.
+	isReplaced, err := opts.Compose.UseStoredFiles()
+	switch {
+	case isReplaced && opts.Preview.Name != "":
+		opts.Compose.AddPreviewFile()
+	case !isReplaced && opts.onlyCompares: // the default file may be one for development, which was never deployed
+		opts.Compose.UseDeployed(before.State.Source)
+	}
+	return opts, err
 }
 
 // describeDeployed tells the loader what the stack runs, so that the stack may keep what a new stack cannot get.
-func (d *Deployment) describeDeployed() {
-	opts := &d.opts.Compose
-	opts.IsDeployed = func(service string) bool { return d.current[service].ID != "" }
-	opts.DeployedMounts = func(service string) []mount.Mount {
-		return cmp.Or(d.current[service].Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
+func describeDeployed(opts Options, before deployed.Stack) Options {
+	opts.Compose.IsDeployed = func(service string) bool { return before.Services[service].ID != "" }
+	opts.Compose.DeployedMounts = func(service string) []mount.Mount {
+		return cmp.Or(before.Services[service].Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
 	}
+	return opts
 }
 
 // warnOfStaleEnvMounts names the mounted env files in which a program would find other values than the swarm stores.
-func (d *Deployment) warnOfStaleEnvMounts(context.Context) error {
-	for _, b := range d.stack.ListStaleEnvMounts() {
-		d.progress.Warnf("%s does not get the stored variables in %s, which it mounts from %s: "+
+func warnOfStaleEnvMounts(out *output.Printer, stack *compose.Stack) {
+	for _, b := range stack.ListStaleEnvMounts() {
+		out.Warnf("%s does not get the stored variables in %s, which it mounts from %s: "+
 			"change that file too, or replace the mount with env_file",
 			b.Service, b.Target, compose.SpellPath(b.Source))
 	}
-	return nil
 }
-
-// useStoredFiles lets a stored COMPOSE_FILE replace the files that findFiles has found.
-func (d *Deployment) useStoredFiles(ctx context.Context) error {
-	isReplaced, err := d.opts.Compose.UseStoredFiles()
-	if !isReplaced && d.onlyCompares { // the default file may be one for development, which was never deployed
-		d.opts.Compose.UseDeployed(d.state.Source)
-	}
-	if !isReplaced {
-		return err
-	}
-
-	if d.opts.Preview.Name != "" {
-		d.opts.Compose.AddPreviewFile()
-	}
-	return d.startFindingOrigin(ctx) // the first file may be in another folder
-}
-
-// MissingVariables returns the names that Load has found without a value or a default, also if it has failed.
-func (d *Deployment) MissingVariables() []string { return d.missingVariables }
 
 // addVariables completes a submission with its generated secrets, and with how its files were read.
-func (d *Deployment) addVariables(sub *shoalapi.Submission) {
-	if d.preview.ID == "" {
-		sub.GeneratedSecrets = d.stack.GeneratedSecrets
+func (p Project) addVariables(sub *shoalapi.Submission) {
+	if p.opts.preview().ID == "" {
+		sub.GeneratedSecrets = p.stack.GeneratedSecrets
 	}
 
-	use := d.stack.VariableUse(d.opts.Commit != nil)
-	use.Number, use.Replicas, use.IsPartial = d.opts.Compose.Stored.Number, d.opts.Replicas, len(d.opts.Services) > 0
+	use := p.stack.VariableUse(p.opts.Commit != nil)
+	use.Number, use.Replicas, use.IsPartial = p.opts.Compose.Stored.Number, p.opts.Replicas, len(p.opts.Services) > 0
 	sub.Variables = &use
 
-	if r := d.redeploy; r != nil {
+	if r := p.opts.redeploy; r != nil {
 		sub.BasedOn, sub.VariableChange = r.number, r.change
 		if sub.PlannedOn != nil { // planning again would undo a deploy that has come between
 			sub.PlannedOn = &r.latest
@@ -152,30 +140,26 @@ func (d *Deployment) addVariables(sub *shoalapi.Submission) {
 }
 
 // suggestImport tells the first deploy that reads an untracked env file that other clones will lack it.
-func (d *Deployment) suggestImport(ctx context.Context) error {
-	isFromFolder := d.opts.FindsProject && d.opts.Commit == nil && d.preview.ID == ""
-	if !isFromFolder || d.hasEmptyPlan {
-		return nil
-	}
-	if len(d.stack.VariableUse(false).Local) == 0 || d.hasUsedLocalValues(ctx) {
-		return nil
+func suggestImport(ctx context.Context, s session, opts Options, stack *compose.Stack, before deployed.Stack) {
+	isFromFolder := opts.FindsProject && opts.Commit == nil && opts.preview().ID == ""
+	if !isFromFolder || len(stack.VariableUse(false).Local) == 0 || hasUsedLocalValues(ctx, s.cli, before) {
+		return
 	}
 
-	paths := d.stack.LocalEnvFiles()
+	paths := stack.LocalEnvFiles()
 	if i := slices.IndexFunc(paths, func(path string) bool { return files.IsUntracked(ctx, path) }); i >= 0 {
-		d.progress.Printf("%s", progress.Wrap(fmt.Sprintf("%s is not in Git. To let others deploy this stack, "+
+		s.out.Printf("%s", progress.Wrap(fmt.Sprintf("%s is not in Git. To let others deploy this stack, "+
 			"store its variables in the swarm: shoal env import %[1]s", source.ShortPath(paths[i])), "  "))
 	}
-	return nil
 }
 
 // hasUsedLocalValues reports whether the stack's latest revision had values that only its client knew.
-func (d *Deployment) hasUsedLocalValues(ctx context.Context) bool {
-	number := deployed.Latest(d.state).Number
+func hasUsedLocalValues(ctx context.Context, cli command.Cli, before deployed.Stack) bool {
+	number := deployed.Latest(before.State).Number
 	if number == 0 {
 		return false
 	}
 
-	latest, _ := deployed.Revision(ctx, d.cli.Client(), d.opts.Stack, number) // at worst, the hint is repeated
+	latest, _ := deployed.Revision(ctx, cli.Client(), before.Name, number) // at worst, the hint is repeated
 	return latest.Variables != nil && len(latest.Variables.Local) > 0
 }

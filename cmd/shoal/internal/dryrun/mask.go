@@ -32,6 +32,9 @@ func (c *Cli) withMask(out *streams.Out) *streams.Out {
 	return masked
 }
 
+// Hide applies the mask of [Cli.MaskLogs] to a text, wherever that is printed.
+func (c *Cli) Hide(text string) string { return cmp.Or(c.mask.Load(), &mask.Mask{}).Hide(text) }
+
 // HideInError returns an error that wraps err, with the mask of [Cli.MaskLogs] applied to its text.
 func (c *Cli) HideInError(err error) error {
 	m := c.mask.Load()
@@ -61,6 +64,6 @@ type maskedWriter struct {
 
 // Write implements [io.Writer].
 func (m maskedWriter) Write(p []byte) (int, error) {
-	_, err := io.WriteString(m.w, cmp.Or(m.cli.mask.Load(), &mask.Mask{}).Hide(string(p)))
+	_, err := io.WriteString(m.w, m.cli.Hide(string(p)))
 	return len(p), err
 }

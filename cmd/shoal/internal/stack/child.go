@@ -165,18 +165,19 @@ func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy, gitUR
 
 	opts.Commit = &c.commit
 	opts.Compose.FindCommit = func(string) string { return c.commit.ID }
-	d := deploy.New(c.cli, opts)
-	if err := c.loadCommit(ctx, d, job); err != nil {
+	project, err := c.loadCommit(ctx, opts, job)
+	if err != nil {
 		return err
 	}
 
-	digest, err := d.Digest(ctx)
+	digest, err := project.Digest(ctx)
 	if err != nil {
 		return err
 	}
 
 	c.report(shoalapi.ChildReport{Digest: digest, MissingVariables: c.missingVariables})
-	if err := obey(ctx, d, <-c.orders); err != nil {
+	submitted, err := obey(ctx, project, <-c.orders)
+	if err != nil {
 		values := shoalapi.ListAllowValues(daemon.FindingsOf(err), shoalapi.SeverityRefusal)
 		if !slices.Contains(values, "") { // otherwise no value of --allow helps
 			c.needsAllow = values
@@ -184,39 +185,36 @@ func (c *child) deployCommit(ctx context.Context, job *shoalapi.GitDeploy, gitUR
 		return err
 	}
 
-	c.report(shoalapi.ChildReport{Applied: true, Revision: d.Submitted().ID, Warnings: d.Warnings()})
-	if err := d.Wait(ctx); err != nil {
+	c.report(shoalapi.ChildReport{Applied: true, Revision: submitted.ID, Warnings: submitted.Warnings})
+	if err := submitted.Wait(ctx); err != nil {
 		return err
 	}
 
-	c.report(shoalapi.ChildReport{Converged: true, Address: d.FindSiteAddress(ctx)})
+	c.report(shoalapi.ChildReport{Converged: true, Address: submitted.Report(ctx).FindSiteAddress()})
 	return nil
 }
 
 // loadCommit reads the commit's files, and refuses what must not be built or deployed.
-func (c *child) loadCommit(ctx context.Context, d *deploy.Deployment, job *shoalapi.GitDeploy) error {
-	err := d.Load(ctx)
-	c.missingVariables = d.MissingVariables()
+func (c *child) loadCommit(ctx context.Context, opts deploy.Options, job *shoalapi.GitDeploy) (deploy.Project, error) {
+	project, err := deploy.Load(ctx, c.cli, opts)
+	c.missingVariables = project.MissingVariables()
 	if job.RequireVariables && len(c.missingVariables) > 0 {
 		err = errors.Join(err, errors.New("these variables need a value: "+strings.Join(c.missingVariables, ", ")))
 	}
 	if len(c.gaps) > 0 { // a gap explains the error that it causes
-		err = cmp.Or(c.gaps.Check(checkoutDir, d.Inputs(ctx)), err)
+		err = cmp.Or(c.gaps.Check(checkoutDir, project.Inputs(ctx)), err)
 	}
 	if err != nil {
-		return err
+		return project, err
 	}
-	return checkFollowed(d.Stack(), job)
+	return project, checkFollowed(project.Stack(), job)
 }
 
-func obey(ctx context.Context, d *deploy.Deployment, order shoalapi.ChildOrder) error {
+func obey(ctx context.Context, project deploy.Project, order shoalapi.ChildOrder) (deploy.Submitted, error) {
 	if !order.Apply {
-		return d.Resume(ctx, order.Revision)
+		return deploy.Resume(ctx, project, order.Revision)
 	}
-	if err := d.Plan(ctx); err != nil {
-		return err
-	}
-	return d.Apply(ctx)
+	return deploy.PlanAndSubmit(ctx, project)
 }
 
 // enterProject changes into the job's folder, if it names one, and returns the options of its deploy.
@@ -288,21 +286,20 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 	opts.ListsLosses, opts.LoopbackPorts = job.ListsLosses, job.LoopbackPorts
 
 	var kept []shoalapi.PlanFinding
-	d := deploy.New(c.cli, opts)
+	var done deploy.Submitted
 	switch {
 	case job.Remove:
 		rm, _, _ := cmd.Parent().Find([]string{"rm"}) // docker/cli exports only the command
 		rm.SetContext(cmd.Context())
 		err = rm.RunE(rm, []string{job.Stack})
 	case job.Variables != nil:
-		_, err = d.EditVariables(cmd.Context(), *job.Variables)
+		done, err = deploy.EditVariables(cmd.Context(), c.cli, opts, *job.Variables)
 	case job.Rollback != nil:
-		err = d.RollBack(cmd.Context(), job.Rollback.To)
+		done, err = deploy.RollBack(cmd.Context(), c.cli, opts, job.Rollback.To)
 	default:
-		err = d.Start(cmd.Context())
-		d.Detach()
+		done, err = deploy.Start(cmd.Context(), c.cli, opts)
 		if err == nil && job.ListsLosses && !job.Prune { // only a preview shows findings
-			kept, err = c.findKeptServices(cmd.Context(), d.Stack())
+			kept, err = c.findKeptServices(cmd.Context(), done.Stack)
 		}
 	}
 	if err != nil {
@@ -310,11 +307,10 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 		return err
 	}
 
-	done := d.Submitted()
 	c.report(shoalapi.ChildReport{
 		Applied:  true,
 		Revision: done.ID,
-		Warnings: append(d.OwnWarnings(), d.DescribeHandChanges()...),
+		Warnings: slices.Concat(done.OwnWarnings, done.DetachWarnings, done.DescribeHandChanges()),
 		Findings: append(done.Findings, kept...),
 
 		OpenDatabases: done.OpenDatabases,

@@ -25,6 +25,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	localfiles "shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -95,7 +96,7 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	flags.Bool("pull", false, "Pull newer images, including the base images of builds")
 	flags.Bool("plan", false, "Show what would change and ask for confirmation")
 
-	var report deploy.Report
+	var report observe.Report
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := cmp.Or(checkDeployFlags(flags), checkPreviewFlags(flags)); err != nil {
 			return err
@@ -145,7 +146,7 @@ func (v correctionsValue) Set(value string) error {
 
 // runDeploy deploys, and waits as the flags ask. It fills in report unless that is nil.
 func runDeploy(
-	ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options, report *deploy.Report,
+	ctx context.Context, dockerCLI *dryrun.Cli, flags *pflag.FlagSet, opts deploy.Options, report *observe.Report,
 ) error {
 	opts.CheckUpgrade = func(ctx context.Context) error { return checkUpgrade(ctx, dockerCLI) }
 	if isSet(flags, "rehearse") {
@@ -159,42 +160,42 @@ func runDeploy(
 
 	waitsAsDocker := !waits && !opts.ShowsProgress && !isSet(flags, "detach")
 	opts.OutlastsUpdates, opts.AcceptsPauses = waitsAsDocker, waitsAsDocker
-	d := deploy.New(dockerCLI, opts)
-	if report != nil {
-		defer func() { *report = d.Report(ctx) }()
-	}
-
 	earlier := amend.EarlierTasks{}
 	if waitsAsDocker {
 		earlier.Add(ctx, dockerCLI.Client(), deployed.Filter(opts.Stack))
 	}
 
-	switch err := d.Start(ctx); {
+	submitted, err := deploy.Start(ctx, dockerCLI, opts)
+	if report != nil {
+		defer func() { *report = submitted.Report(ctx) }()
+	}
+
+	switch {
 	case errors.Is(err, deploy.ErrNothingToConfirm):
 		return nil
 	case err != nil, dockerCLI.InDryRun():
 		return err
 	case waits:
-		return d.Wait(ctx)
+		return submitted.Wait(ctx)
 	case waitsAsDocker:
-		return waitAsDocker(ctx, earlier.WaitCli(dockerCLI), d, opts.IsQuiet)
+		return waitAsDocker(ctx, earlier.WaitCli(dockerCLI), submitted, opts.IsQuiet)
 	case !opts.ShowsProgress && !flags.Changed("detach"):
 		fmt.Fprintln(dockerCLI.Err(), "Since --detach=false was not specified, tasks will be created in the background.")
 		fmt.Fprintln(dockerCLI.Err(), "In a future release, --detach=false will become the default.")
 	}
 
-	d.Detach()
+	submitted.Detach()
 	return nil
 }
 
 // waitAsDocker shows Docker's progress for each service, unless they change in stages. The verdict is the swarm's.
-func waitAsDocker(ctx context.Context, dockerCLI command.Cli, d *deploy.Deployment, quiet bool) error {
-	if d.Stack().IsComposeMode() {
-		return d.Wait(ctx)
+func waitAsDocker(ctx context.Context, dockerCLI command.Cli, submitted deploy.Submitted, quiet bool) error {
+	if submitted.Stack.IsComposeMode() {
+		return submitted.Wait(ctx)
 	}
 
-	services, err := deployed.Services(ctx, dockerCLI.Client(), d.Stack().Name)
-	for _, spec := range d.Stack().Services {
+	services, err := deployed.Services(ctx, dockerCLI.Client(), submitted.Stack.Name)
+	for _, spec := range submitted.Stack.Services {
 		id := services[spec.Name].ID
 		if id == "" || cluster.Scheduled(&spec) || ctx.Err() != nil {
 			continue
@@ -207,7 +208,7 @@ func waitAsDocker(ctx context.Context, dockerCLI command.Cli, d *deploy.Deployme
 	if err != nil {
 		return err
 	}
-	return d.Wait(ctx)
+	return submitted.Wait(ctx)
 }
 
 func addAllowFlag(flags *pflag.FlagSet, more ...string) {

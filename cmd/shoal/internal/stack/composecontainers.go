@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -182,7 +182,7 @@ func (p *project) newPortCommand() *cobra.Command {
 		for _, port := range slices.Concat(t.Status.PortStatus.Ports, t.service.Endpoint.Ports) {
 			isAsked := port.TargetPort == uint32(target) && strings.EqualFold(string(port.Protocol), *protocol)
 			if isAsked && port.PublishedPort != 0 {
-				fmt.Fprintln(p.cli.Out(), deploy.FindPortAddress(cmd.Context(), p.cli, &t.service, t.NodeID, port))
+				fmt.Fprintln(p.cli.Out(), observe.FindPortAddress(cmd.Context(), p.cli, &t.service, t.NodeID, port))
 				return nil
 			}
 		}

@@ -25,7 +25,7 @@ func (p *project) newBuildCommand() *cobra.Command {
 		}
 
 		opts.SkipsDependencies = !*withDependencies
-		return deploy.New(p.cli, opts).Build(cmd.Context())
+		return deploy.Build(cmd.Context(), p.cli, opts)
 	}
 	return cmd
 }
@@ -49,7 +49,7 @@ or 'up' in this folder uses these images, and the nodes download them then.`,
 		}
 
 		opts.SkipsDependencies, opts.PullsBuildable = !*withDependencies, !*ignoresBuildable
-		return deploy.New(p.cli, opts).Pull(cmd.Context(), *ignoresFailures)
+		return deploy.Pull(cmd.Context(), p.cli, opts, *ignoresFailures)
 	}
 	return cmd
 }

@@ -145,21 +145,25 @@ func (p *project) deployForRun(ctx context.Context, opts deploy.Options, isStack
 		}
 	}
 
-	return deploy.New(p.cli, opts).Run(ctx)
+	submitted, err := deploy.Start(ctx, p.cli, opts)
+	if err != nil {
+		return err
+	}
+	return submitted.Wait(ctx)
 }
 
 // chooseRunImage returns the image that this folder has built or pulled for a deployed service, or "". It warns about
 // the folder's other changes.
 func (p *project) chooseRunImage(ctx context.Context, opts deploy.Options, buildsFirst bool) (string, error) {
 	if buildsFirst {
-		if err := deploy.New(p.cli, opts).Build(ctx); err != nil {
+		if err := deploy.Build(ctx, p.cli, opts); err != nil {
 			return "", err
 		}
 		daemon.DropReadAhead(ctx)
 	}
 
 	opts.IsQuiet = true
-	image, err := deploy.New(p.cli, opts).FindPendingImage(ctx, p.name+"_"+opts.Services[0])
+	image, err := deploy.FindPendingImage(ctx, p.cli, opts, p.name+"_"+opts.Services[0])
 	if err != nil {
 		return "", err
 	}

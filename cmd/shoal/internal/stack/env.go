@@ -255,18 +255,17 @@ func (e *envCommand) edit(ctx context.Context, edit shoalapi.VariableEdit) (err 
 		return err
 	}
 
-	d := deploy.New(e.cli, opts)
-	hasDeployed, err := d.EditVariables(ctx, edit)
-	if err != nil || !hasDeployed || e.cli.InDryRun() {
+	submitted, err := deploy.EditVariables(ctx, e.cli, opts, edit)
+	if err != nil || submitted.ID == "" || e.cli.InDryRun() {
 		return err
 	}
 	if isSet(flags, "detach") || !isSet(flags, "wait") {
-		d.Detach()
+		submitted.Detach()
 		return nil
 	}
 
-	if err := d.Wait(ctx); err != nil {
-		return fmt.Errorf("%w\n%s", err, d.DescribeFailedEdit(ctx))
+	if err := submitted.Wait(ctx); err != nil {
+		return fmt.Errorf("%w\n%s", err, submitted.DescribeFailedEdit(ctx))
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -63,7 +64,7 @@ empties --page and --allow.`,
 
 			fmt.Fprintf(dockerCLI.Out(), "Stack %s is in maintenance.\n", args[0])
 			stack, _ := deploy.Inspect(cmd.Context(), dockerCLI, args[0]) // the maintenance has begun in any case
-			fmt.Fprint(dockerCLI.Out(), deploy.DescribeMaintenance(args[0], state, stack.Services))
+			fmt.Fprint(dockerCLI.Out(), observe.DescribeMaintenance(args[0], state, stack.Services))
 			return nil
 		},
 	})

@@ -118,7 +118,7 @@ func (p *project) findFileOptions(ctx context.Context, mode compose.Mode) (compo
 	files.Build, opts.Mode = opts.Compose.Build, mode
 	opts.Stack, opts.Compose, opts.IsQuiet = p.name, files, true
 
-	return deploy.New(p.cli, opts).FileOptions(ctx)
+	return deploy.FileOptions(ctx, p.cli, opts)
 }
 
 // load reads the files without their warnings, which a deploy has shown.

@@ -10,7 +10,7 @@ import (
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
@@ -22,7 +22,7 @@ const maxRemindersSize = 1 << 20
 
 // printAdvice prints the maintenance that is due, and what the user could set up. That stays the same for months, and
 // so takes one line unless isInFull.
-func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, survey *deploy.Survey, isInFull bool) {
+func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, survey *observe.Survey, isInFull bool) {
 	out := dockerCLI.Out()
 	if survey.IsProtected {
 		fmt.Fprintf(out, "\nStack %s is protected.\n", stack)

@@ -9,12 +9,12 @@ import (
 	"github.com/docker/cli/cli/streams"
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 )
 
 // addJSONFormat adds --format to a command that fills in report when [wantsJSON]. The report is printed however the
 // command ends, so that a script can always parse its standard output.
-func addJSONFormat(cmd *cobra.Command, dockerCLI command.Cli, report *deploy.Report) {
+func addJSONFormat(cmd *cobra.Command, dockerCLI command.Cli, report *observe.Report) {
 	format := cmd.Flags().String("format", "", `With "json", print the result as JSON and other output to stderr`)
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -36,7 +36,7 @@ func addJSONFormat(cmd *cobra.Command, dockerCLI command.Cli, report *deploy.Rep
 			report.Error = err.Error()
 		}
 		if report.Services == nil { // a script expects no null
-			report.Services = []deploy.ServiceReport{}
+			report.Services = []observe.ServiceReport{}
 		}
 
 		printErr := json.NewEncoder(dockerCLI.Out()).Encode(report)

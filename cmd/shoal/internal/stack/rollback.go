@@ -107,16 +107,16 @@ and --undo puts that back.`,
 				opts.Ask = askAboutLosses(dockerCLI)
 			}
 
-			d := deploy.New(dockerCLI, opts)
-			if err := d.RollBack(ctx, target.revision); err != nil || dockerCLI.InDryRun() {
+			submitted, err := deploy.RollBack(ctx, dockerCLI, opts, target.revision)
+			if err != nil || dockerCLI.InDryRun() {
 				return err
 			}
 			if wait {
-				return d.Wait(ctx)
+				return submitted.Wait(ctx)
 			}
 
 			// Repeating the command with --wait would roll the rollback back.
-			if submitted := d.Submitted(); !submitted.IsUnchanged {
+			if !submitted.IsUnchanged {
 				fmt.Fprintf(dockerCLI.Err(), "Revision %d is being rolled out, so the site may not be back yet.\n"+
 					"Check with 'shoal status %s', and add --wait next time.\n", submitted.Number, args[0])
 			}
@@ -155,8 +155,8 @@ The exit code is 0 if nothing has changed, and 2 if something has.`,
 			}
 
 			// The diff is the inverse of a rollback to the revision.
-			d := deploy.New(dockerCLI, deploy.Options{Stack: args[0]})
-			changes, err := d.Compare(cmd.Context(), cmp.Or(since, deployed.Latest(stack).Number))
+			number := cmp.Or(since, deployed.Latest(stack).Number)
+			changes, err := deploy.Compare(cmd.Context(), dockerCLI, args[0], number)
 			if err != nil {
 				return err
 			}

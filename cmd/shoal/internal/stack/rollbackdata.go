@@ -36,7 +36,7 @@ func runRestore(cmd *cobra.Command, dockerCLI *dryrun.Cli, stack string, request
 	ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())
 	defer closeConnections()
 
-	d := deploy.New(dockerCLI, deploy.Options{
+	opts := deploy.Options{
 		Stack:          stack,
 		Allow:          allow,
 		Timeout:        timeoutOf(flags),
@@ -44,8 +44,8 @@ func runRestore(cmd *cobra.Command, dockerCLI *dryrun.Cli, stack string, request
 		ShowsProgress:  true,
 		Finish:         daemon.Finish,
 		Ask:            askAboutLosses(dockerCLI),
-	})
-	err = d.Restore(ctx, request, func() error {
+	}
+	submitted, err := deploy.Restore(ctx, dockerCLI, opts, request, func() error {
 		if isSet(flags, "yes") || dockerCLI.InDryRun() {
 			return nil
 		}
@@ -55,13 +55,11 @@ func runRestore(cmd *cobra.Command, dockerCLI *dryrun.Cli, stack string, request
 		return err
 	}
 
-	// A service may well fail until its dump is loaded, so the steps come before the wait.
-	d.PrintNextSteps()
 	if !waits {
-		d.Detach()
+		submitted.Detach()
 		return nil
 	}
-	if err := d.Wait(ctx); err != nil {
+	if err := submitted.Wait(ctx); err != nil {
 		return err
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
@@ -19,7 +20,7 @@ import (
 )
 
 func newStatusCommand(dockerCLI *dryrun.Cli) *cobra.Command {
-	var report deploy.Report
+	var report observe.Report
 	var showsAdvice bool
 	cmd := managerCommand(&cobra.Command{
 		Use:   "status [OPTIONS] STACK",
@@ -92,8 +93,8 @@ func reportStatus(
 	ctx context.Context,
 	dockerCLI *dryrun.Cli,
 	stack string,
-	survey *deploy.Survey,
-	report *deploy.Report,
+	survey *observe.Survey,
+	report *observe.Report,
 ) error {
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
 		return errNotDeployed(stack)
@@ -106,7 +107,7 @@ func reportStatus(
 }
 
 func printStatus(
-	ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *deploy.Survey, showsAdvice bool,
+	ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *observe.Survey, showsAdvice bool,
 ) error {
 	previews, _ := listPreviews(ctx, dockerCLI, stack) // the status is useful without them
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {

@@ -1,0 +1,64 @@
+package output
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/docker/go-units"
+
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// DescribeHandChange returns a line such as "web: 3 replicas (anna, 5 minutes ago)".
+func DescribeHandChange(stack string, c shoalapi.HandChange, now time.Time) string {
+	what := c.Setting
+	switch {
+	case c.Kind == shoalapi.HandStopped, c.Kind == shoalapi.HandAdded, c.Kind == shoalapi.HandRemoved:
+		what = string(c.Kind)
+	case c.Kind == shoalapi.HandReplicas:
+		what = text.Count(int(c.Replicas), "replica")
+	case c.Image != "":
+		what = "image " + c.Image
+	case len(c.Names) > 0:
+		what += "[" + text.ListSome(c.Names, MaxListedVariables) + "]"
+	}
+
+	line := strings.TrimPrefix(c.Service, stack+"_") + ": " + what
+	if c.Who != "" {
+		line += fmt.Sprintf(" (%s, %s ago)", c.Who, strings.ToLower(units.HumanDuration(now.Sub(c.At))))
+	}
+	return daemon.Printable(line)
+}
+
+// ListHandChanges prints changes by hand below a heading, if there are any.
+func ListHandChanges(w io.Writer, heading, stack string, changes []shoalapi.HandChange) {
+	if len(changes) > 0 {
+		fmt.Fprintln(w, heading)
+	}
+	for _, c := range changes {
+		fmt.Fprintln(w, progress.Wrap("  "+DescribeHandChange(stack, c, time.Now()), "    "))
+	}
+}
+
+// PrintHandChanges prints what a submission does with the changes by hand. It repeats nothing that a plan has shown.
+func (p *Printer) PrintHandChanges(stack string, changes []shoalapi.HandChange) {
+	var kept, undone []shoalapi.HandChange
+	for _, c := range changes {
+		key := fmt.Sprint(c.Service, c.Kind, c.Setting, c.Names, c.Replicas, c.Image, c.IsKept)
+		switch {
+		case !p.isNew(key):
+		case c.IsKept:
+			kept = append(kept, c)
+		default:
+			undone = append(undone, c)
+		}
+	}
+
+	ListHandChanges(p.PlanOut(), "Changes by hand that stay:", stack, kept)
+	ListHandChanges(p.PlanOut(), "Changes by hand that are undone:", stack, undone)
+}
