@@ -41,6 +41,7 @@ var kindTable = []struct {
 	{KindPreview, func() Object { return &Preview{} }},
 	{KindVariables, func() Object { return &Variables{} }},
 	{KindMaintenance, func() Object { return &Maintenance{} }},
+	{KindOperation, func() Object { return &Operation{} }},
 }
 
 // Kinds lists every kind of record.

@@ -109,6 +109,9 @@ type Service struct {
 	// StoppedDuring is the [Rollout.BaseIndex] of the rollout during which the service has lost its replicas, or 0; see
 	// [Service.WasStoppedDuring].
 	StoppedDuring uint64 `json:",omitempty"`
+	// WasOnlyOperated means that the latest updates were stops, starts or restarts of a settled service. They have left
+	// the PreviousSpec as the target of a rollback, and no task is on its way from that spec.
+	WasOnlyOperated bool `json:",omitempty"`
 	// DefaultData applies where no [LabelData] is set. It is empty for a service that 0.1.0 has made, whose failover
 	// must not change by an upgrade. No client sends it, and every update keeps it.
 	DefaultData string `json:",omitempty"`

@@ -37,3 +37,12 @@ func (s *Service) WasStoppedDuring(r *Rollout) bool {
 func (s *Service) StartsAfterHold() bool {
 	return s.Held != nil && (s.PreviousSpec == nil || IsStopped(s.PreviousSpec))
 }
+
+// SpecBeforeUpdate returns the spec from which the latest update takes the service's tasks, or nil. After a restart
+// that is not the PreviousSpec, whose program may have been replaced long ago.
+func (s *Service) SpecBeforeUpdate() *swarm.ServiceSpec {
+	if s.WasOnlyOperated {
+		return &s.Spec
+	}
+	return s.PreviousSpec
+}

@@ -17,7 +17,12 @@ import (
 
 // onBehalfOf wraps fn so that its writes are checked against the person's roles, and audited. Doing both in the
 // transaction covers every route, and leaves no gap between the check and the write.
-func onBehalfOf(who roles.Person, now func() time.Time, fn func(*store.Tx) error) func(*store.Tx) error {
+func onBehalfOf(
+	ctx context.Context,
+	who roles.Person,
+	now func() time.Time,
+	fn func(*store.Tx) error,
+) func(*store.Tx) error {
 	return func(tx *store.Tx) error {
 		if err := fn(tx); err != nil {
 			return err
@@ -43,7 +48,9 @@ func onBehalfOf(who roles.Person, now func() time.Time, fn func(*store.Tx) error
 		}
 
 		holdings.End(tx, who, events, now())
-		audit.Record(tx, who)
+		if audit.GetsEntries(ctx) {
+			audit.Record(tx, who)
+		}
 		return nil
 	}
 }

@@ -202,7 +202,7 @@ func (m *Manager) Update(ctx context.Context, fn func(*store.Tx) error) error {
 	defer cancel()
 
 	if who, ok := roles.PersonFrom(ctx); ok {
-		fn = onBehalfOf(who, m.Store.Now, fn)
+		fn = onBehalfOf(ctx, who, m.Store.Now, fn)
 	}
 
 	request, ok := once.FromContext(ctx)

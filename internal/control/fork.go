@@ -92,3 +92,11 @@ func CheckRemainingManagers(id string, remaining, reachable int) error {
 
 	return nil
 }
+
+// WithChecksOfRequests is [Control.WithStore] on m's own records, for writes that are no part of a deploy. Each passes
+// the checks of a single request, such as a stack's protection.
+func (c *Control) WithChecksOfRequests(m *Manager) (*Control, *Manager) {
+	checked, manager := c.WithStore(m, m.Store)
+	manager.isDeploy = false
+	return checked, manager
+}

@@ -36,7 +36,8 @@ type UpdateOptions struct {
 	Culprit   string
 	Continues bool
 
-	isDeploy bool // see applyManualScale
+	isDeploy    bool // see applyManualScale
+	isOperation bool // see [Manager.OperateService]
 }
 
 // UpdateService replaces a service's spec if version is current.
@@ -305,6 +306,7 @@ func (m *Manager) updateService(
 			Back:            opts.Back,
 			Culprit:         opts.Culprit,
 			Continues:       opts.Continues,
+			IsOperation:     opts.isOperation,
 			ChangesSpec:     !SameSpec(s.Spec, prev),
 			ChangesEndpoint: !sameEndpoint(prev, s.Spec),
 			Now:             m.Store.Now(),

@@ -31,6 +31,29 @@ func (m *Manager) WriteService(
 	return m.updateService(ctx, old.ID, old.Version.Index, spec, opts, found)
 }
 
+// OperateService writes a spec that only stops, starts or restarts a service. The service keeps its rollback target.
+func (m *Manager) OperateService(ctx context.Context, old *cluster.Service, spec swarm.ServiceSpec) error {
+	_, err := m.updateService(ctx, old.ID, old.Version.Index, spec, UpdateOptions{isOperation: true}, Lookups{})
+	return err
+}
+
+// AwaitDetachedFromStack waits briefly for containers that have just exited to leave a stack's networks.
+func (c *Control) AwaitDetachedFromStack(ctx context.Context, stack string) {
+	m, err := c.ActiveManager()
+	if err != nil {
+		return // the request that follows reports it
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, detachTimeout)
+	defer cancel()
+
+	for n := range store.List[*cluster.Network](m.Store.Snapshot()) {
+		if n.Spec.Labels[cluster.LabelStack] == stack {
+			m.waitDetached(ctx, n.ID)
+		}
+	}
+}
+
 // ReserveChange prepares for a [Manager.WriteService] of c.Spec that comes later and has no lookups. It shares the
 // images that only a manager has, and conflicts with a concurrent rotation or removal of what the spec refers to. It
 // clears c.Login if those credentials must not be stored.

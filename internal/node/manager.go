@@ -58,6 +58,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		SingleNodeCause:  n.machine.SingleNodeCause,
 		CheckNetworkName: networkBackend{node: n}.checkSwarmName,
 		ListVolumes:      n.listVolumesOn,
+		KillContainer:    n.killContainer,
 		Places:           swarmPlaces{n},
 		Cloud:            n.cloud,
 		Floating:         n.machine.Floating,

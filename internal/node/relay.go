@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -92,4 +93,19 @@ func (n *localNode) reachNode(ctx context.Context, nodeID string) (http.RoundTri
 	}
 
 	return m.Reach(ctx, nodeID)
+}
+
+// killContainer implements [stacks.KillFunc] through the Engine API of the container's node.
+func (n *localNode) killContainer(ctx context.Context, nodeID, containerID string) error {
+	if m := n.member.Load(); m != nil && m.copyState().NodeID == nodeID {
+		return n.engine.Kill(ctx, containerID, "KILL")
+	}
+
+	transport, err := n.reachNode(ctx, nodeID)
+	if err != nil {
+		return err
+	}
+
+	path := enginePrefix + "/containers/" + url.PathEscape(containerID) + "/kill"
+	return rpc.Post(ctx, &http.Client{Transport: transport}, path, struct{}{}, nil)
 }

@@ -45,6 +45,8 @@ func openRoutes() []route {
 		operator("POST", shoalapi.PathStackRevisions),
 		operator("POST", shoalapi.PathStackRollback),
 		operator("POST", shoalapi.PathStackRestore),
+		operator("POST", shoalapi.PathStackOperations),
+		operator("GET", shoalapi.PathStackOperations),
 		operator("POST", shoalapi.PathStackProtection),
 		operator("POST", shoalapi.PathStackMaintenance),
 		operator("GET", shoalapi.PathRestrictions),

@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -29,6 +31,8 @@ type Stacks interface {
 	SubmitStack(ctx context.Context, name string, r shoalapi.Submission) (*shoalapi.Submitted, error)
 	RollBackStack(ctx context.Context, name string, r shoalapi.Rollback) (*shoalapi.Submitted, error)
 	RestoreStack(ctx context.Context, name string, r shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error)
+	Operate(ctx context.Context, name string, r shoalapi.OperationRequest) (*shoalapi.OperationPlan, error)
+	AwaitOperation(ctx context.Context, name, id string, made int) (*shoalapi.OperationProgress, error)
 	ProtectStack(ctx context.Context, name string, p shoalapi.Protection) error
 	SetStackMaintenance(context.Context, string, shoalapi.StackMaintenanceRequest) (*shoalapi.StackMaintenance, error)
 }
@@ -61,6 +65,14 @@ func (a *api) stackRoutes() []route {
 			withTimeout(stackRestoreTimeout).
 			describe("restoreStack", "Plans or begins the return of a stack's services and volumes to a restore point").
 			takes(shoalapi.StackRestore{}).returns(shoalapi.StackRestorePlan{}),
+		post(shoalapi.PathStackOperations, with(a.operateStack)).onLeader().previewable().
+			describe("operateStack", "Plans or begins the start, stop, restart or removal of a stack or of its services").
+			takes(shoalapi.OperationRequest{}).returns(shoalapi.OperationPlan{}),
+		get(shoalapi.PathStackOperations, with(a.awaitOperation)).onLeader().
+			describe("getOperation", "Returns how far an operation has come. One that is not on record has succeeded").
+			query(textParam("operation", "The ID of the operation"),
+				textParam("made", "Waits up to 10 s until the operation has made more steps than this, or has ended")).
+			returns(shoalapi.OperationProgress{}),
 		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().
 			describe("protectStack", "Turns the protection of a stack on or off").
 			takes(shoalapi.Protection{}).returns(struct{}{}),
@@ -114,6 +126,32 @@ func (a *api) submitStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, submitted)
+}
+
+func (a *api) operateStack(c *call) error {
+	var r shoalapi.OperationRequest
+	if err := c.readJSON(&r); err != nil {
+		return err
+	}
+
+	plan, err := a.Stacks.Operate(c.Context(), c.pathParam, r)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, plan)
+}
+
+func (a *api) awaitOperation(c *call) error {
+	made, err := strconv.Atoi(cmp.Or(c.query.Get("made"), "-1"))
+	if err != nil || c.query.Get("operation") == "" {
+		return invalidArgument("give an ID as the parameter operation, and a number as the parameter made")
+	}
+
+	progress, err := a.Stacks.AwaitOperation(c.Context(), c.pathParam, c.query.Get("operation"), made)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, progress)
 }
 
 func (a *api) protectStack(c *call) error {

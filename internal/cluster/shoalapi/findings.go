@@ -78,4 +78,9 @@ const (
 	ActionPrune        RemedyAction = "prune"         // also remove the services that have left the files
 	ActionRunJob       RemedyAction = "run-job"       // run a job
 	ActionRemoveSecret RemedyAction = "remove-secret" // delete a secret
+
+	ActionRollBackWithData RemedyAction = "rollback-with-data" // take a stack's code and data back
+	ActionRemoveVariables  RemedyAction = "remove-variables"   // delete a stack's stored variables
+	ActionEndRestriction   RemedyAction = "end-restriction"    // end a kept restriction; the targets are it and its stack
+	ActionEndMaintenance   RemedyAction = "end-maintenance"    // end a stack's maintenance
 )

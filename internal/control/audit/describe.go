@@ -237,7 +237,7 @@ func changedFields(name string, a, b reflect.Value) (fields []string) {
 	a, b = valueOrZero(a), valueOrZero(b)
 	switch name {
 	case "Meta", "StateVersion", "PreviousSpec", "UpdateStatus", "JobStatus", "Tag", "Canary", "StoppedOn",
-		"StoppedDuring", "InvitedUntil", "Sleep", "CreatedBy", "CreatorAccount":
+		"StoppedDuring", "WasOnlyOperated", "InvitedUntil", "Sleep", "CreatedBy", "CreatorAccount":
 		return nil
 	case "", "Service", "Node", "Swarm", "ClusterInfo", "Secret", "Config", "Spec", "Annotations", "TaskTemplate",
 		"ContainerSpec", "Mode", "Replicated":

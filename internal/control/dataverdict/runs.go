@@ -73,7 +73,7 @@ func (c Case) listRuns(snap *store.Snapshot) (runs []run, isWhole bool) {
 		return nil, true
 	}
 
-	previous := c.Service.PreviousSpec
+	previous := c.Service.SpecBeforeUpdate()
 	followsOldCode := c.To == nil || (previous != nil && !MayUpgradeData(c.Stack, c.Service.ID, c.To, previous))
 	isWhole = !hasLostRestart
 	for slot, t := range oldestNewCode {

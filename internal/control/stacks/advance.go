@@ -14,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/dataverdict"
-	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 )
@@ -26,13 +25,8 @@ const maxGroupSpecs = 256 << 10
 // advance makes the moves of a stack's rollout whose turn has come, and writes the stack. It returns when to look again
 // although nothing has changed, or zero.
 func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Time, err error) {
-	if stack.IsRollingOut() && stack.Rollout.Author.Name != "" {
-		author := stack.Rollout.Author
-		ctx = roles.WithPerson(ctx, roles.Person{Name: author.Name, Via: author.Via, Grants: author.Grants})
-		ctx = roles.WithRecords(ctx, d.snapshot)
-	}
-
 	if stack.IsRollingOut() {
+		ctx = d.actAs(ctx, stack.Rollout.Author)
 		for _, c := range stack.Rollout.Changes {
 			// A service that rolls an earlier update back changes its labels without anybody's command.
 			s, exists := findInStack(d.snapshot(), stack.ID, c.Name)

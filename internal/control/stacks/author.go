@@ -1,6 +1,7 @@
 package stacks
 
 import (
+	"context"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -45,15 +46,7 @@ func findRevocation(snap *store.Snapshot, stack *cluster.Stack, view *rollout.Vi
 	r := stack.Rollout
 	isGoingBack := r.IsRollback || len(r.Undo) > 0 || r.WriteCheck != nil
 	hasNothingToStop := (isGoingBack || view.IsWritten()) && view.Activity() != rollout.Restoring // a restore discards writes
-	if len(r.Author.Accounts) == 0 || hasNothingToStop {
-		return nil
-	}
-
-	// The changes are made with the grants of the submission, so an admin's rollout needs an admin to its end.
-	now := roles.Person{Grants: listCurrentGrants(snap, r), Records: func() *store.Snapshot { return snap }}
-	wasAdmin := roles.Person{Grants: r.Author.Grants}.May(roles.Administer, "")
-	isDemoted := wasAdmin && !now.May(roles.Administer, "")
-	if now.May(roles.Deploy, stack.ID) && !isDemoted {
+	if hasNothingToStop || !hasLostRole(snap, r, stack.ID) {
 		return nil
 	}
 
@@ -63,6 +56,29 @@ func findRevocation(snap *store.Snapshot, stack *cluster.Stack, view *rollout.Vi
 		t.Reason = "the swarm's keys were replaced during its rollout"
 	}
 	return t
+}
+
+// hasLostRole reports whether the author of a rollout has lost the role for it. The changes are made with the grants of
+// the request, so what an admin has begun needs an admin to its end.
+func hasLostRole(snap *store.Snapshot, r *cluster.Rollout, stack string) bool {
+	if len(r.Author.Accounts) == 0 {
+		return false
+	}
+
+	now := roles.Person{Grants: listCurrentGrants(snap, r), Records: func() *store.Snapshot { return snap }}
+	wasAdmin := roles.Person{Grants: r.Author.Grants}.May(roles.Administer, "")
+	isDemoted := wasAdmin && !now.May(roles.Administer, "")
+	return isDemoted || !now.May(roles.Deploy, stack)
+}
+
+// actAs returns a context in which the draft's requests need the roles of an author.
+func (d draft) actAs(ctx context.Context, author cluster.Author) context.Context {
+	if author.Name == "" {
+		return ctx
+	}
+
+	ctx = roles.WithPerson(ctx, roles.Person{Name: author.Name, Via: author.Via, Grants: author.Grants})
+	return roles.WithRecords(ctx, d.snapshot)
 }
 
 // listCurrentGrants returns what the accounts of a rollout's author grant now. Expiry does not count: a rollout may

@@ -256,7 +256,8 @@ func (h *handChanges) newEntry(snap *store.Snapshot, service string, c byhand.Ch
 func (h *handChanges) findAuditEntry(snap *store.Snapshot, service string, c byhand.Change) *cluster.Audit {
 	var entries []*cluster.Audit // oldest first
 	for a := range snap.AuditNewestFirst() {
-		if a.Object == cluster.KindService && a.Name == service && a.Stack == h.stack.ID && mayRecord(a, c) {
+		isOfService := a.Object == cluster.KindService && a.Name == service && mayRecord(a, c)
+		if a.Stack == h.stack.ID && (isOfService || recordsOperation(a, service, c)) {
 			entries = append(entries, a)
 		}
 	}
@@ -318,4 +319,12 @@ func mayRecord(a *cluster.Audit, c byhand.Change) bool {
 		field, _, _ := strings.Cut(detail, " ") // such as "replicas 1 -> 3"
 		return strings.EqualFold(field, name)
 	})
+}
+
+// recordsOperation reports whether an entry is that of a stop or a removal which has made a change to a service.
+func recordsOperation(a *cluster.Audit, service string, c byhand.Change) bool {
+	isStop := c.Kind == shoalapi.HandStopped && a.Action == string(cluster.OperationStop)
+	isRemoval := c.Kind == shoalapi.HandRemoved && a.Action == string(cluster.OperationRemove)
+	hasService := a.Detail == "" || slices.Contains(strings.Split(a.Detail, ", "), service)
+	return a.Object == cluster.KindStack && (isStop || isRemoval) && hasService
 }

@@ -151,12 +151,18 @@ func describeSource(snap *store.Snapshot, stack *cluster.Stack, outcomes []clust
 
 	inputs := cmp.Or(stack.InputsInForce(), &cluster.Inputs{})
 	source.IgnoredFiles, source.UsesDefaultFiles = inputs.IgnoredFiles, inputs.UsesDefaultFiles
-	for _, file := range inputs.EnvFiles {
+	source.EnvFiles = listPlaceholderFiles(stack)
+	return source
+}
+
+// listPlaceholderFiles returns the files that have given the placeholders of a stack's Compose files their values.
+func listPlaceholderFiles(stack *cluster.Stack) (paths []string) {
+	for _, file := range cmp.Or(stack.InputsInForce(), &cluster.Inputs{}).EnvFiles {
 		if !file.IsForServices {
-			source.EnvFiles = append(source.EnvFiles, file.Path)
+			paths = append(paths, file.Path)
 		}
 	}
-	return source
+	return paths
 }
 
 // diagnose returns the findings of a stack's service. If the latest rollout has not touched the service, an earlier

@@ -291,6 +291,9 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if err := sub.checkNewStops(before); err != nil {
 		return err
 	}
+	if err := d.settleOperations(sub); err != nil {
+		return err
+	}
 
 	sub.whyMigrate = sub.findReasonToMigrate(before)
 	d.derivePreview(sub)

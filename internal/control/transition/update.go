@@ -18,6 +18,8 @@ type Request struct {
 	Culprit string
 	// Continues marks a later move of a rollout's change. To Docker's clients, all its moves are one update.
 	Continues bool
+	// IsOperation marks a stop, a start or a restart, which does not use up the service's way back.
+	IsOperation bool
 	// ChangesSpec and ChangesEndpoint say what differs from the old spec once Docker's defaults are filled in.
 	ChangesSpec, ChangesEndpoint bool
 	Now                          time.Time
@@ -33,7 +35,7 @@ func Create(snap *store.Snapshot, s *cluster.Service, r Request) {
 
 // Update gives s, a copy of old with another spec, its update state.
 func Update(snap *store.Snapshot, s, old *cluster.Service, r Request) {
-	s.UpdateStatus = firstStatus(old, r)
+	s.UpdateStatus, s.WasOnlyOperated = firstStatus(old, r), false
 
 	// An update that changes nothing, such as one that resumes a paused update, keeps the rollback target.
 	if r.ChangesSpec || r.Back == ServiceRollback || old.PreviousSpec == nil {
@@ -49,11 +51,29 @@ func Update(snap *store.Snapshot, s, old *cluster.Service, r Request) {
 	}
 	noteStop(snap, s, old, r)
 
+	// During a hold or a canary phase, the PreviousSpec is what the replicas run, and is kept by the rules of those.
+	if r.IsOperation && !old.KeepsPrevious() && !s.KeepsPrevious() {
+		keepRollbackTarget(snap, s, old)
+	}
+
 	if r.Continues {
 		s.PreviousSpec = old.PreviousSpec
 		if old.PreviousSpec == nil || status.IsUpdating(&old.Service) {
 			s.UpdateStatus = old.UpdateStatus
 		}
+	}
+}
+
+// keepRollbackTarget gives a service that is only stopped, started or restarted the PreviousSpec that it had.
+func keepRollbackTarget(snap *store.Snapshot, s, old *cluster.Service) {
+	s.PreviousSpec = old.PreviousSpec
+	s.WasOnlyOperated = old.WasOnlyOperated || old.PreviousSpec == nil || IsRollback(old) || !IsUnfinished(snap, old) ||
+		PhaseOf(old) == Paused
+
+	// The service has got its settings while it was stopped, and their rollback must not stop it again.
+	if s.PreviousSpec != nil && cluster.IsStopped(s.PreviousSpec) && cluster.IsStopped(&old.Spec) {
+		s.PreviousSpec = new(*s.PreviousSpec)
+		s.PreviousSpec.Mode = s.Spec.Mode
 	}
 }
 
@@ -87,6 +107,7 @@ func Rotate(snap *store.Snapshot, s, old *cluster.Service) {
 	switch {
 	case !IsUnfinished(snap, old):
 		s.PreviousSpec, s.UpdateStatus = new(old.Spec), nil // the planner begins the update
+		s.WasOnlyOperated = false
 	case isOnlyRotated(s, old):
 		s.PreviousSpec, s.UpdateStatus = old.PreviousSpec, nil // the new value may fix the last
 	}

@@ -114,7 +114,7 @@ func (w *World) findUpdate(s *service) (at time.Time, former *swarm.ServiceSpec)
 	case s.Held != nil, u.State == swarm.UpdateStateRollbackStarted, u.State == swarm.UpdateStateRollbackPaused,
 		u.State == swarm.UpdateStateRollbackCompleted:
 		return at, nil
-	case u.StartedAt != nil && s.PreviousSpec != nil && !cluster.SameTemplate(s.PreviousSpec, &s.Spec):
+	case u.StartedAt != nil && s.PreviousSpec != nil && !cluster.SameTemplate(s.SpecBeforeUpdate(), &s.Spec):
 		return *u.StartedAt, s.PreviousSpec
 	}
 

@@ -11,12 +11,12 @@ import (
 // HasHealedRestart reports whether the service's update is paused only because a task failed during a restart, and all
 // replicas have been restarted and are up by now. As in Docker, the update stays paused until the next change.
 func HasHealedRestart(snap Records, s *cluster.Service, now time.Time) bool {
-	if !HasUpdateState(&s.Service, swarm.UpdateStatePaused) || s.PreviousSpec == nil || s.KeepsPrevious() {
+	if !HasUpdateState(&s.Service, swarm.UpdateStatePaused) || s.SpecBeforeUpdate() == nil || s.KeepsPrevious() {
 		return false
 	}
 
-	previous := *s.PreviousSpec
-	wasRestarted := previous.TaskTemplate.ForceUpdate != s.Spec.TaskTemplate.ForceUpdate
+	previous := *s.SpecBeforeUpdate()
+	wasRestarted := s.WasOnlyOperated || previous.TaskTemplate.ForceUpdate != s.Spec.TaskTemplate.ForceUpdate
 	previous.TaskTemplate.ForceUpdate = s.Spec.TaskTemplate.ForceUpdate
 	if !wasRestarted || cluster.IsJob(&s.Spec) || !cluster.SameTasks(&previous, &s.Spec) {
 		return false

@@ -44,6 +44,7 @@ import (
 	"shoal.dev/shoal/internal/control/logincheck"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/secretdriver"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/edge/cloud"
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/site"
@@ -129,6 +130,8 @@ type Config struct {
 	CheckNetworkName func(name string) error
 	// ListVolumes is as in [control.Manager].
 	ListVolumes func(ctx context.Context, nodeID string) ([]volume.Volume, error)
+	// KillContainer kills a container on any node.
+	KillContainer stacks.KillFunc
 	// Floating holds the swarm's floating addresses. It may be nil.
 	Floating floating.Host
 	// InspectDisk returns the state of the node's disk. It may be nil.

@@ -62,6 +62,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		check := cmp.Or(r.WriteCheck, &cluster.WriteCheck{})
 		c.event(&check.AskedAt, &check.StoppingAt)
 	})
+	correctAll(c, func(o *cluster.Operation) { c.event(&o.MovedAt, &o.EndedAt) })
 	correctAll(c, c.correctSession)
 	correctAll(c, func(a *cluster.Account) {
 		c.deadline(&a.InvitedUntil, longestBackoff)

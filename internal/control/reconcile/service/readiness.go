@@ -28,7 +28,7 @@ func (b *planBuilder) findAwaitedPorts(svc *cluster.Service) []uint16 {
 		return nil // the earlier version need not serve what the newer one does
 	}
 
-	before := cmp.Or(svc.PreviousSpec, &svc.Spec)
+	before := cmp.Or(svc.SpecBeforeUpdate(), &svc.Spec)
 	ports := cluster.TargetsToKeepServing(before, &svc.Spec, last)
 
 	// A port that a proxy's label names is recognized by its number or by that label, so an update may change either.
@@ -79,7 +79,7 @@ func wasIdle(svc *cluster.Service, last *cluster.Task, port uint16) bool {
 
 	spec := &svc.Spec
 	if !last.MatchesService(svc) {
-		spec = cmp.Or(svc.PreviousSpec, spec)
+		spec = cmp.Or(svc.SpecBeforeUpdate(), spec)
 	}
 	return slices.Contains(cluster.PublishedTargets(spec), port)
 }
@@ -119,8 +119,9 @@ func findLastReady(snap *store.Snapshot, svc *cluster.Service, needsSpec bool) (
 func mayBeMigrating(stack *cluster.Stack, svc *cluster.Service) bool {
 	state := updateStateOf(svc)
 	isUnfinished := state == "" || state == swarm.UpdateStateUpdating || state == swarm.UpdateStatePaused
-	return isUnfinished && svc.PreviousSpec != nil &&
-		stack.CompareProgramOf(svc.ID, &svc.PreviousSpec.TaskTemplate, &svc.Spec.TaskTemplate) == cluster.NewCode
+	before := svc.SpecBeforeUpdate()
+	return isUnfinished && before != nil &&
+		stack.CompareProgramOf(svc.ID, &before.TaskTemplate, &svc.Spec.TaskTemplate) == cluster.NewCode
 }
 
 // updateStateOf returns the state of the service's latest update, or "" if that has not begun.

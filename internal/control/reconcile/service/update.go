@@ -120,7 +120,7 @@ func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 func (b *planBuilder) failRollout(cfg swarm.UpdateConfig, t *cluster.Task) {
 	message := cluster.UpdateMessage{Reason: cluster.UpdatePaused, FailedTask: t.ID} // in Swarm, also of a rollback
 	message.Detail = status.ExplainOverlap(b.snap, b.svc)
-	prev := b.svc.PreviousSpec
+	prev := b.svc.SpecBeforeUpdate()
 	canRollBack := prev != nil && !reflect.DeepEqual(prev.TaskTemplate, b.svc.Spec.TaskTemplate)
 
 	switch wantsRollback := cfg.FailureAction == swarm.UpdateFailureActionRollback; {

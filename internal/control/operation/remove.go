@@ -1,0 +1,201 @@
+package operation
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/check"
+	"shoal.dev/shoal/internal/control/doors"
+	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// planServiceRemoval removes some services. As under `docker compose down SERVICE`, their dependents go too.
+func (p *planner) planServiceRemoval(chosen []*cluster.Service) [][]cluster.OperationStep {
+	options, named, progress := p.request.Removal, newServiceSet(chosen), newProgress(p.State)
+	services := slices.DeleteFunc(slices.Clone(p.graph.services), func(s *cluster.Service) bool {
+		isChosen := named[s.ID] || (!options.OnlyServices && p.graph.dependsOnAny(s, named))
+		isRunning := !cluster.IsStopped(&s.Spec) && !progress.isDone(s)
+		return !isChosen || (options.OnlyStopped && isRunning)
+	})
+	if len(services) == 0 {
+		p.find(check.NothingToRemove, shoalapi.Remedy{}, "No stopped services.")
+		return nil
+	}
+
+	p.checkProtection()
+	p.findUncoveredPaths(services)
+	return p.orderEnd(services, cluster.OperationRemove)
+}
+
+// planStackRemoval removes all of a stack but its data, and the values which that data may need.
+func (p *planner) planStackRemoval() [][]cluster.OperationStep {
+	if p.Snap.Preview(p.Stack) != nil { // its own job removes it with all that it has
+		p.find(check.LostRevisions, shoalapi.Remedy{}, "The preview's volumes are deleted with it.")
+		return [][]cluster.OperationStep{{newRemoval(cluster.KindPreview, p.Stack, p.Stack)}}
+	}
+
+	p.checkProtection()
+	p.findUncoveredPaths(p.graph.services)
+
+	stages := p.orderEnd(p.graph.services, cluster.OperationRemove)
+	if p.request.Removal.IsStackRm || len(stages) == 0 {
+		stages = [][]cluster.OperationStep{newSteps(p.graph.services, cluster.OperationRemove)}
+	}
+
+	// The Git deployment ends first, or its next commit would bring the services back.
+	if f, exists := store.Get[*cluster.Follow](p.Snap, p.Stack); exists {
+		stages[0] = slices.Insert(stages[0], 0, newRemoval(cluster.KindFollow, f.Spec.Source(), f.ID))
+	}
+
+	// As in Docker, the other objects do not wait for the last tasks. The revisions go before them, because a rollout
+	// ends with its revision, and may have added a service that uses them.
+	last := &stages[len(stages)-1]
+	objects := p.planObjectRemoval()
+	if len(*last)+len(objects)+len(p.Revisions) == 0 {
+		return nil
+	}
+	*last = slices.Concat(*last, []cluster.OperationStep{newRemoval(cluster.KindStack, p.Stack, p.Stack)}, objects)
+
+	p.describeRemains()
+	return stages
+}
+
+func newRemoval(kind cluster.Kind, name, id string) cluster.OperationStep {
+	return cluster.OperationStep{
+		Action: cluster.OperationRemove,
+		Object: kind,
+		Name:   name,
+		ID:     id,
+	}
+}
+
+func (p *planner) checkProtection() {
+	if control.IsProtected(p.Snap, p.Stack) {
+		unprotect := shoalapi.Remedy{Action: shoalapi.ActionUnprotect, Targets: []string{p.Stack}}
+		p.find(check.ProtectedStack, unprotect, "stack %s is protected", p.Stack)
+	}
+}
+
+// findUncoveredPaths finds the paths that lose their login with a service, because the requests for /admin then go to
+// the service that has the rest of the host name.
+func (p *planner) findUncoveredPaths(services []*cluster.Service) {
+	removed, others := map[string]swarm.ServiceSpec{}, map[string]swarm.ServiceSpec{}
+	isRemoved := newServiceSet(services)
+	for s := range visible.List[*cluster.Service](p.Reader, p.Snap) {
+		if isRemoved[s.ID] {
+			removed[s.Spec.Name] = s.Spec
+		} else {
+			others[s.Spec.Name] = s.Spec
+		}
+	}
+
+	for _, sentence := range doors.DescribeUncovered(removed, others) {
+		p.find(check.UncoveredPath, shoalapi.Remedy{Text: doors.UncoveredAdvice}, "%s", sentence)
+	}
+}
+
+// planObjectRemoval removes the secrets, configs and networks with the stack's label, except those that must stay.
+func (p *planner) planObjectRemoval() (steps []cluster.OperationStep) {
+	options, reasons := p.request.Removal, p.findNeededSecrets()
+	for _, s := range listOfStack[*cluster.Secret](p.Snap, p.Stack) {
+		switch name := s.Spec.Name; {
+		case slices.Contains(options.ExternalSecrets, name):
+			p.find(check.KeptObject, shoalapi.Remedy{}, "Keeping secret %s", name)
+		case reasons[s.ID] != "":
+			p.find(check.KeptObject, shoalapi.Remedy{Action: shoalapi.ActionRemoveSecret, Targets: []string{name}},
+				"Keeping secret %s: %s, and the data may need it.", name, reasons[s.ID])
+		default:
+			steps = append(steps, newRemoval(cluster.KindSecret, name, s.ID))
+		}
+	}
+
+	for _, c := range listOfStack[*cluster.Config](p.Snap, p.Stack) {
+		switch {
+		case cluster.RevisionNumber(&c.Spec) > 0:
+		case slices.Contains(options.ExternalConfigs, c.Spec.Name):
+			p.find(check.KeptObject, shoalapi.Remedy{}, "Keeping config %s", c.Spec.Name)
+		default:
+			steps = append(steps, newRemoval(cluster.KindConfig, c.Spec.Name, c.ID))
+		}
+	}
+
+	for _, n := range listOfStack[*cluster.Network](p.Snap, p.Stack) {
+		steps = append(steps, newRemoval(cluster.KindNetwork, n.Spec.Name, n.ID))
+	}
+	return steps
+}
+
+// describeRemains says what a stack's removal keeps and loses besides its objects.
+func (p *planner) describeRemains() {
+	if volumes := p.listVolumes(); len(volumes) > 0 && !p.request.Removal.DeletesVolumes {
+		p.find(check.KeptVolumes, shoalapi.Remedy{}, "The data stays, and a new stack of this name gets it: %s.",
+			text.ListSome(volumes, maxNames))
+	}
+	if len(p.Revisions) > 0 && len(p.Revisions[0].Content.Files) > 0 && p.request.Removal.Folder == nil {
+		p.find(check.LostRevisions, shoalapi.Remedy{Text: "Save a copy first if you have no other."},
+			"The stack's history is deleted, with its Compose files.")
+	}
+	if p.Checkpoints > 0 && !p.request.Removal.DeletesVolumes {
+		undo := shoalapi.Remedy{Action: shoalapi.ActionRollBackWithData, Targets: []string{p.Stack}}
+		p.find(check.LostCheckpoints, undo, "This deletes the code of %s.", text.Count(p.Checkpoints, "checkpoint"))
+	}
+
+	if stored := p.Snap.VariablesForDeploy(p.Stack); len(stored.Variables)+len(stored.Secrets) > 0 {
+		remove := shoalapi.Remedy{Action: shoalapi.ActionRemoveVariables, Targets: []string{p.Stack}}
+		p.find(check.KeptObject, remove,
+			"Keeping the values of %s's variables and generated secrets for a later deploy.", p.Stack)
+	}
+}
+
+// maxNames is how many names a finding lists.
+const maxNames = 10
+
+// listVolumes returns the names of the volumes and host folders to which the stack's services write.
+func (p *planner) listVolumes() (names []string) {
+	for _, s := range p.graph.services {
+		for _, m := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+			if keepsData(m) && !cluster.IsAnchor(m.Source) {
+				names = append(names, m.Source)
+			}
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+// listOfStack returns the records with a stack's label, sorted by name.
+func listOfStack[T cluster.Object](snap *store.Snapshot, stack string) (found []T) {
+	for o := range store.List[T](snap) {
+		if _, of := cluster.SubjectOf(o); of == stack {
+			found = append(found, o)
+		}
+	}
+
+	slices.SortFunc(found, func(a, b T) int {
+		nameA, _ := cluster.SubjectOf(a)
+		nameB, _ := cluster.SubjectOf(b)
+		return cmp.Compare(nameA, nameB)
+	})
+	return found
+}
+
+// DescribeRestriction returns the finding for something that a later deploy keeps closed.
+func DescribeRestriction(r shoalapi.KeptRestriction) shoalapi.PlanFinding {
+	remedy := shoalapi.Remedy{Action: shoalapi.ActionEndRestriction, Targets: []string{r.Name, r.Stack}}
+	if r.Name == shoalapi.RestrictionMaintenance {
+		remedy = shoalapi.Remedy{Action: shoalapi.ActionEndMaintenance, Targets: []string{r.Stack}}
+	}
+
+	return shoalapi.PlanFinding{
+		Code:   check.KeptRestrictions,
+		Text:   fmt.Sprintf("Keeping a restriction of %s for a later deploy: %s (%s).", r.Stack, r.Name, r.Text),
+		Remedy: remedy,
+	}
+}
