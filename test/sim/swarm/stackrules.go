@@ -203,7 +203,7 @@ var (
 	changedKeys = regexp.MustCompile(`labels\[[^\]]*\]`)
 	// saysItStays matches the messages that name a restriction because it does not end.
 	saysItStays = regexp.MustCompile(`(?s)stays\s+in\s+maintenance.*?--off|Changes by hand that stay:\n(  [^\n]*\n)*|` +
-		`Keeping the restrictions[^\n]*\n((  |To end )[^\n]*\n)*|keeps\s+what\s+was\s+closed.*?undoes`)
+		`Keeping a restriction[^\n]*\n(  [^\n]*\n)*|keeps\s+what\s+was\s+closed.*?undoes`)
 )
 
 // listAnnouncements returns the parts of some output that may announce the end of a restriction.

@@ -83,13 +83,6 @@ func (c *Cli) Out() *streams.Out {
 	return c.withMask(c.Cli.Out())
 }
 
-// RedirectOut makes w the standard output until restore is called.
-func (c *Cli) RedirectOut(w io.Writer) (restore func()) {
-	before := c.out
-	c.out = streams.NewOut(w)
-	return func() { c.out = before }
-}
-
 // Err returns the standard error stream, which is discarded during [Cli.Preflight].
 func (c *Cli) Err() *streams.Out {
 	if c.err != nil {
@@ -208,18 +201,6 @@ func (c *Cli) Preflight(ctx context.Context, run func() error) (changes []shoala
 
 	changes, err = c.fetchChanges(ctx, id, options{})
 	return changes, err == nil, nil
-}
-
-// CheckRights is a [Cli.Preflight] that fails only if the user's role forbids a step.
-func (c *Cli) CheckRights(ctx context.Context, run func() error) error {
-	if c.InDryRun() {
-		return nil
-	}
-
-	if _, _, err := c.Preflight(ctx, run); errdefs.IsPermissionDenied(err) {
-		return err
-	}
-	return nil
 }
 
 // createCopy makes the daemon copy the swarm's records. It returns the copy's ID and a function that deletes it.

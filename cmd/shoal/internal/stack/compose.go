@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
@@ -157,18 +159,19 @@ func (p *project) recreate(ctx context.Context, names []string, deploy func() er
 		return err
 	}
 
-	services, err := p.findLasting(ctx, names)
+	after, err := deployed.Services(ctx, p.cli.Client(), p.name)
 	if err != nil {
 		return err
 	}
 
-	unchanged := slices.DeleteFunc(services, func(s swarm.Service) bool {
-		old, existed := before[s.Spec.Name]
-		return !existed || isStopped(s.Spec) || !cluster.SameTemplate(&old.Spec, &s.Spec)
-	})
-	return p.bringUp(ctx, unchanged, func(s swarm.Service) error {
-		return p.edit(ctx, s, "Recreating", func(spec *swarm.ServiceSpec) { spec.TaskTemplate.ForceUpdate++ })
-	})
+	r := p.newRequest(cluster.OperationRecreate, names)
+	for name, s := range after {
+		old, existed := before[name]
+		if !existed || cluster.IsStopped(&s.Spec) || !cluster.SameTemplate(&old.Spec, &s.Spec) {
+			r.Except = append(r.Except, name)
+		}
+	}
+	return p.operator().run(ctx, r)
 }
 
 func (p *project) newLogsCommand() *cobra.Command {
@@ -278,4 +281,31 @@ func (p *project) listDeclared(stack *compose.Stack, flag string) (names []strin
 		names = append(names, "default")
 	}
 	return names
+}
+
+// areDone reports whether the named services, or else all, are known to have completed.
+func (p *project) areDone(ctx context.Context, names []string) bool {
+	services, err := p.findServices(ctx, cluster.RoleViewer, names)
+	if err != nil {
+		return false
+	}
+
+	survey, err := deploy.TakeSurvey(ctx, p.cli.Cli, p.name)
+	return err == nil && !slices.ContainsFunc(services, func(s swarm.Service) bool { return !survey.IsDone(s.Spec.Name) })
+}
+
+var errAllDone = errors.New("all services have completed")
+
+// awaitAllDone returns errAllDone one look after [project.areDone], which leaves their last lines time to arrive.
+func (p *project) awaitAllDone(ctx context.Context, names []string) error {
+	for look, isDone := time.Tick(2*time.Second), false; ; isDone = p.areDone(ctx, names) {
+		select {
+		case <-look:
+		case <-ctx.Done():
+			return nil
+		}
+		if isDone {
+			return errAllDone
+		}
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
@@ -22,7 +23,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/control/check"
 )
 
 func (p *project) newDownCommand() *cobra.Command {
@@ -73,45 +74,48 @@ func (p *project) runDown(cmd *cobra.Command) error {
 	if err := daemon.CheckRole(ctx, p.cli, cluster.RoleOperator, p.name); err != nil {
 		return err
 	}
-	if err := checkRemovable(ctx, p.cli, p.name); err != nil {
+
+	exists, err := p.isDeployed(ctx)
+	if err != nil {
 		return err
 	}
 
-	exists, err := p.isDeployed(ctx)
+	r, err := p.newDownRequest(ctx, cmd.Flags())
+	if err != nil {
+		return err
+	}
+
+	var plan shoalapi.OperationPlan
+	if exists {
+		plan, err = p.operator().planRemoval(ctx, r)
+		if err != nil {
+			return err
+		}
+	}
+
 	var doomed []volume.OnNode
 	var kept []swarm.Secret
-	if err == nil && isSet(cmd.Flags(), "volumes") && !mayBePreview(ctx, p.cli, p.name) {
+	if r.Removal.DeletesVolumes && !removesPreview(plan) {
 		doomed, err = p.chooseVolumes(ctx)
 		if err == nil && !exists { // otherwise they go with the stack
 			kept, err = p.listKeptSecrets(ctx)
 		}
-	}
-	if err != nil {
-		return fmt.Errorf("%w\nNothing was removed", err)
+		if err != nil {
+			return fmt.Errorf("%w\nNothing was removed", err)
+		}
 	}
 	if !exists && len(doomed)+len(kept) == 0 {
 		fmt.Fprintf(p.cli.Err(), "Stack %s is not deployed.\n", p.name)
 		return nil
 	}
 
-	var last lastCopies
-	if !isSet(cmd.Flags(), "volumes") && !mayBePreview(ctx, p.cli, p.name) {
-		allowed, _ := cmd.Flags().GetStringSlice("allow")
-		last, err = p.checkKeysSurvive(ctx, slices.Contains(allowed, shoalapi.AllowSecrets))
-		if err != nil {
-			return err
-		}
-	}
-
-	warnOfAdminSettings(ctx, p.cli, p.name, nil)
 	if !isSet(cmd.Flags(), "yes") {
-		question := describeKeptSecrets(kept) + wordRemoval(ctx, p.cli, p.name, doomed)
-		if err := confirm(ctx, p.cli, question, "--yes"); err != nil {
+		if err := confirm(ctx, p.cli, describeKeptSecrets(kept)+wordRemoval(plan, p.name, doomed), "--yes"); err != nil {
 			return err
 		}
 	}
 	if exists {
-		if err := p.removeStack(cmd, last); err != nil {
+		if err := p.operator().remove(ctx, r, true); err != nil {
 			return err
 		}
 	}
@@ -119,6 +123,24 @@ func (p *project) runDown(cmd *cobra.Command) error {
 		return err // the data that is left may need its keys
 	}
 	return p.deleteSecrets(ctx, kept)
+}
+
+func (p *project) newDownRequest(ctx context.Context, flags *pflag.FlagSet) (r shoalapi.OperationRequest, err error) {
+	r = p.newRequest(cluster.OperationRemove, nil)
+	r.KillAfter, r.Removal.DeletesVolumes = readStopTimeout(flags), isSet(flags, "volumes")
+	r.Allow, _ = flags.GetStringSlice("allow")
+
+	r.Removal.Folder, err = p.describeFolder(ctx)
+	if err != nil {
+		return r, err
+	}
+
+	r.Removal.ExternalSecrets, r.Removal.ExternalConfigs, err = p.findExternalObjects(ctx)
+	return r, err
+}
+
+func removesPreview(plan shoalapi.OperationPlan) bool {
+	return len(plan.Stages) > 0 && plan.Stages[0][0].Object == cluster.KindPreview
 }
 
 // isDeployed reports whether the stack has a service or a revision.
@@ -132,13 +154,19 @@ func (p *project) isDeployed(ctx context.Context) (bool, error) {
 	return len(revisions) > 0, err
 }
 
-func wordRemoval(ctx context.Context, dockerCLI *dryrun.Cli, stack string, doomed []volume.OnNode) string {
-	if mayBePreview(ctx, dockerCLI, stack) {
+// wordRemoval returns the question before a stack's removal.
+func wordRemoval(plan shoalapi.OperationPlan, stack string, doomed []volume.OnNode) string {
+	if removesPreview(plan) {
 		return "Remove preview " + stack + " with its volumes?"
 	}
 	if len(doomed) == 0 {
-		state, _ := deploy.Inspect(ctx, dockerCLI, stack) // a failure costs only the hint
-		return describeLostCheckpoints(stack, len(state.Checkpoints)) + "Remove stack " + stack + "? Its volumes stay."
+		var notes strings.Builder
+		for _, f := range plan.Findings {
+			if f.Code == check.LostCheckpoints || f.Code == check.LostRevisions {
+				printFinding(&notes, "", f)
+			}
+		}
+		return notes.String() + "Remove stack " + stack + "? Its volumes stay."
 	}
 
 	question := "This deletes the data of:\n"
@@ -146,15 +174,6 @@ func wordRemoval(ctx context.Context, dockerCLI *dryrun.Cli, stack string, doome
 		question += "  " + v.Name + " on " + v.Node + "\n"
 	}
 	return question + "Remove stack " + stack + " and these volumes?"
-}
-
-// describeLostCheckpoints returns the lines that warn a user who tries `down` and `up` on a bad release, or "".
-func describeLostCheckpoints(stack string, count int) string {
-	if count == 0 {
-		return ""
-	}
-	return "This deletes the code of " + text.Count(count, "checkpoint") + ". To undo a bad release instead:\n" +
-		"  shoal stack rollback --with-data " + stack + "\n"
 }
 
 // chooseVolumes returns the volumes that --volumes deletes, and names the stack's others.
@@ -232,4 +251,29 @@ func (p *project) deleteVolumes(ctx context.Context, doomed []volume.OnNode) err
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// listKeptSecrets returns the secrets of the project's files that an earlier removal has left for the stack's data.
+func (p *project) listKeptSecrets(ctx context.Context) ([]swarm.Secret, error) {
+	own, _ := p.readOutline(ctx).SplitObjects(p.name, "secrets")
+	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
+	return slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return !slices.Contains(own, s.Spec.Name) }), err
+}
+
+// describeKeptSecrets returns the lines that precede the question whether to delete them.
+func describeKeptSecrets(kept []swarm.Secret) (lines string) {
+	for _, s := range kept {
+		lines += "This deletes secret " + s.Spec.Name + ".\n"
+	}
+	return lines
+}
+
+func (p *project) deleteSecrets(ctx context.Context, kept []swarm.Secret) error {
+	for _, s := range kept {
+		fmt.Fprintln(p.cli.Out(), "Removing secret", s.Spec.Name)
+		if _, err := p.cli.Client().SecretRemove(ctx, s.ID, client.SecretRemoveOptions{}); err != nil {
+			return fmt.Errorf("secret %s: %w", s.Spec.Name, err)
+		}
+	}
+	return nil
 }

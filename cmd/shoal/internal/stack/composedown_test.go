@@ -1,7 +1,6 @@
 package stack
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/mount"
@@ -44,14 +43,5 @@ func TestDownDeletesOnlyTheProjectsVolumes(t *testing.T) {
 		if got := isOwn(name); got != want {
 			t.Errorf("%s is deleted: got %t, want %t", name, got, want)
 		}
-	}
-}
-
-func TestDownWarnsOfLostCheckpoints(t *testing.T) {
-	if got := describeLostCheckpoints("shop", 0); got != "" {
-		t.Errorf("got %q for a stack without checkpoints", got)
-	}
-	if got := describeLostCheckpoints("shop", 2); !strings.Contains(got, "2 checkpoints") {
-		t.Errorf("got %q, want the number of checkpoints", got)
 	}
 }

@@ -1,9 +1,7 @@
 package stack
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,58 +12,40 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
-	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/monitor/status"
 )
 
-const (
-	// surveyInterval is how often a wait looks at the services.
-	surveyInterval = 300 * time.Millisecond
-	// maxEdits is how often a change is tried while the swarm writes to the same service.
-	maxEdits = 5
-)
+// This file has the commands that start and stop what is deployed.
 
-// newPowerCommand returns a command that acts on the services which are meant to keep running.
+// newPowerCommand returns a command that acts on the named services, or else on all.
 func (p *project) newPowerCommand(
 	name, short string,
-	act func(context.Context, *pflag.FlagSet, []swarm.Service) error,
+	act func(ctx context.Context, flags *pflag.FlagSet, names []string) error,
 ) *cobra.Command {
 	return managerCommand(&cobra.Command{
 		Use:   name + " [OPTIONS] [SERVICE...]",
 		Short: short,
 		RunE: func(cmd *cobra.Command, names []string) error {
-			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), p.cli.Client())
-			defer closeConnections()
-
-			services, err := p.findLasting(ctx, names)
-			if err != nil {
+			if err := p.find(); err != nil {
 				return err
 			}
-			return act(ctx, cmd.Flags(), services)
+			return act(cmd.Context(), cmd.Flags(), names)
 		},
 	})
 }
 
+func (p *project) operator() operator { return operator{p.cli, p.name} }
+
+func (p *project) newRequest(kind cluster.OperationAction, names []string) shoalapi.OperationRequest {
+	return shoalapi.OperationRequest{Kind: kind, Services: names, Timeout: time.Duration(p.waitSeconds) * time.Second}
+}
+
 func (p *project) newStartCommand() *cobra.Command {
 	cmd := p.newPowerCommand("start", "Start stopped services, after their dependencies",
-		func(ctx context.Context, flags *pflag.FlagSet, services []swarm.Service) error {
-			all, err := p.listDeployed(ctx)
-			if err != nil {
-				return err
-			}
-
-			services, err = p.dropRolledBackMigrations(ctx, all, services, flags.Args())
-			if err != nil {
-				return err
-			}
-			if err := p.start(ctx, append(services, all.findStoppedDependencies(services)...)); err != nil {
-				return err
-			}
-			return p.wakeFor(ctx, p.listNames(services)...)
+		func(ctx context.Context, _ *pflag.FlagSet, names []string) error {
+			return p.operator().run(ctx, p.newRequest(cluster.OperationStart, names))
 		})
 	cmd.Flags().Bool("wait", true, "Accepted for compatibility; the command always waits")
 	p.addWaitTimeoutFlag(cmd.Flags())
@@ -78,306 +58,125 @@ func (p *project) addWaitTimeoutFlag(flags *pflag.FlagSet) {
 
 func (p *project) newRestartCommand() *cobra.Command {
 	cmd := p.newPowerCommand("restart", "Restart services by their update policy, without their pre_start hooks",
-		func(ctx context.Context, flags *pflag.FlagSet, services []swarm.Service) error {
-			all, err := p.listDeployed(ctx)
-			if err != nil {
-				return err
-			}
-
-			var names []string
-			if flags.NArg() > 0 {
-				names = p.listNames(services)
-			}
+		func(ctx context.Context, flags *pflag.FlagSet, names []string) error {
+			r := p.newRequest(cluster.OperationRestart, names)
+			names = p.resolveOutlineNames(ctx, names)
 			if len(names) > 0 && !isSet(flags, "no-deps") {
-				services = p.addRestartedDependents(ctx, all, services)
+				r.Also = p.listRestartedDependents(ctx, names)
 			}
 
-			services, err = p.dropRolledBackMigrations(ctx, all, services, names)
+			plan, err := p.operator().send(ctx, r)
 			if err != nil {
 				return err
 			}
 
+			p.operator().printWarnings(plan.Findings)
+			printNotes(p.cli.Err(), plan.Findings)
 			p.warnOfDrift(ctx, names, "", "A restart does not apply the folder. ")
-			return p.restart(ctx, services)
+			return p.operator().follow(ctx, plan)
 		})
 	cmd.Flags().Bool("no-deps", false, "Do not restart the dependents that have 'restart: true' in depends_on")
 	return cmd
 }
 
-// addRestartedDependents adds the services whose depends_on asks for a restart together with one of the given ones.
-func (p *project) addRestartedDependents(
-	ctx context.Context, all serviceGraph, services []swarm.Service,
-) []swarm.Service {
+// resolveOutlineNames replaces each container_name of the folder's files by its service's name.
+func (p *project) resolveOutlineNames(ctx context.Context, names []string) []string {
+	if len(names) == 0 {
+		return nil
+	}
+
 	outline := p.readOutline(ctx)
-	for i := 0; i < len(services); i++ {
-		for _, s := range all.list() {
-			follows := outline.RestartsWith(p.shorten(s.Spec.Name), p.shorten(services[i].Spec.Name))
-			if follows && !cluster.IsJob(&s.Spec) && !hasService(services, s.Spec.Name) {
-				services = append(services, s)
+	names, services := slices.Clone(names), outline.Keys("services")
+	for _, service := range services {
+		if i := slices.Index(names, outline.ContainerName(service)); i >= 0 && !slices.Contains(services, names[i]) {
+			names[i] = service
+		}
+	}
+	return names
+}
+
+// listRestartedDependents returns the services whose depends_on asks for a restart together with the named ones.
+func (p *project) listRestartedDependents(ctx context.Context, names []string) []string {
+	outline, all := p.readOutline(ctx), slices.Clone(names)
+	for i := 0; i < len(all); i++ {
+		for _, service := range outline.Keys("services") {
+			if outline.RestartsWith(service, all[i]) && !slices.Contains(all, service) {
+				all = append(all, service)
 			}
 		}
 	}
-	return services
+	return all[len(names):]
 }
 
-// findLasting is findServices without jobs. A service that is done, such as a migration, counts only if it is named.
-func (p *project) findLasting(ctx context.Context, names []string) (lasting []swarm.Service, _ error) {
+func (p *project) newStopCommand() *cobra.Command {
+	cmd := p.newPowerCommand("stop", "Stop services by scaling them to 0, dependents first",
+		func(ctx context.Context, flags *pflag.FlagSet, names []string) error {
+			r := p.newRequest(cluster.OperationStop, names)
+			r.KillAfter = readStopTimeout(flags)
+			return p.operator().run(ctx, r)
+		})
+	addStopTimeoutFlag(cmd.Flags())
+	return cmd
+}
+
+func addStopTimeoutFlag(flags *pflag.FlagSet) {
+	flags.Uint16P("timeout", "t", 0, "Kill the tasks after this many `seconds` (default: stop_grace_period)")
+}
+
+// readStopTimeout returns [shoalapi.OperationRequest.KillAfter].
+func readStopTimeout(flags *pflag.FlagSet) *time.Duration {
+	if !flags.Changed("timeout") {
+		return nil
+	}
+
+	seconds, _ := flags.GetUint16("timeout")
+	return new(time.Duration(seconds) * time.Second)
+}
+
+func (p *project) newKillCommand() *cobra.Command {
+	cmd := p.newPowerCommand("kill", "Stop services at once, or send their tasks a signal",
+		func(ctx context.Context, flags *pflag.FlagSet, names []string) error {
+			signal, _ := flags.GetString("signal")
+			if !slices.Contains([]string{"9", "KILL", "SIGKILL"}, strings.ToUpper(signal)) {
+				return p.signalServices(ctx, names, signal)
+			}
+
+			r := p.newRequest(cluster.OperationStop, names) // or the swarm would replace the tasks
+			r.KillAfter = new(time.Duration)
+			return p.operator().run(ctx, r)
+		})
+	cmd.Flags().StringP("signal", "s", "SIGKILL", "Signal to send; only SIGKILL also scales the services to 0")
+	return cmd
+}
+
+func (p *project) signalServices(ctx context.Context, names []string, signal string) error {
 	services, err := p.findServices(ctx, cluster.RoleOperator, names)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	survey, err := deploy.TakeSurvey(ctx, p.cli.Cli, p.name)
-	if err != nil {
-		return nil, err
-	}
-
-	for _, s := range services {
-		switch isJob := cluster.IsJob(&s.Spec); {
-		case isJob && len(names) > 0:
-			return nil, fmt.Errorf("%s is a job: 'shoal service run %s' runs it", p.shorten(s.Spec.Name), s.Spec.Name)
-		case cluster.Scheduled(&s.Spec):
-			fmt.Fprintln(p.cli.Err(), p.shorten(s.Spec.Name), "keeps to its schedule")
-		case !isJob && (len(names) > 0 || !survey.IsDone(s.Spec.Name)):
-			lasting = append(lasting, s)
-		}
-	}
-	return lasting, nil
-}
-
-var errNoReplicas = errors.New("not started, for lack of replicas in the latest revision")
-
-// start starts the services that were stopped, have exited for good, or whose hook has failed at their last start.
-func (p *project) start(ctx context.Context, services []swarm.Service) error {
-	survey, err := deploy.TakeSurvey(ctx, p.cli.Cli, p.name)
+	isUnnamedJob := func(s swarm.Service) bool { return cluster.IsJob(&s.Spec) && len(names) == 0 }
+	tasks, err := p.listContainers(ctx, slices.DeleteFunc(services, isUnnamedJob))
 	if err != nil {
 		return err
 	}
 
-	var pauses []error
-	err = p.bringUp(ctx, services, func(s swarm.Service) error {
-		for _, f := range survey.ListPauses(s.Spec.Name) {
-			pauses = append(pauses, errors.New(f.String()))
+	tasks = slices.DeleteFunc(tasks, func(t namedTask) bool { return !isAlive(t.Task) })
+	if len(tasks) == 0 {
+		return fmt.Errorf("no task is running: see 'shoal status %s'", p.name)
+	}
+
+	for _, t := range tasks {
+		if p.cli.InDryRun() {
+			dryrun.Note(p.cli, "> task "+t.name+": send "+signal)
+			continue
 		}
 
-		if !survey.HasExited(s.Spec.Name) && !survey.HasFailedStart(s.Spec.Name) {
-			return nil
-		}
-		return p.edit(ctx, s, "Starting", requestRestart)
-	})
-	return errors.Join(append(pauses, err)...)
-}
-
-// bringUp starts the stopped services and calls renew for the others, each once its dependencies among them meet their
-// conditions. It then waits until all are up.
-func (p *project) bringUp(ctx context.Context, services []swarm.Service, renew func(swarm.Service) error) error {
-	all, err := p.listDeployed(ctx)
-	if err != nil {
-		return err
-	}
-
-	replicas, err := p.planStarts(ctx, all, services)
-	if err != nil {
-		return err
-	}
-
-	var goals []cluster.Dependency
-	for _, stage := range all.splitIntoStages(services) {
-		needed := slices.DeleteFunc(all.listDependencies(stage...), func(d cluster.Dependency) bool {
-			return !hasService(services, d.Service)
-		})
-		if err := p.awaitConditions(ctx, needed); err != nil {
-			return fmt.Errorf("%w\nShoal did not go on to %s", err, strings.Join(p.listNames(stage), ", "))
-		}
-
-		for _, s := range stage {
-			if !isStopped(s.Spec) {
-				p.awaitBackends(ctx, all, s, services)
-				err = renew(s)
-			} else if replicas[s.ID] > 0 {
-				err = p.scale(ctx, s, "Starting", replicas[s.ID])
-			}
-			if err != nil {
-				return err
-			}
-
-			goals = append(goals, cluster.Dependency{Service: s.Spec.Name})
-		}
-	}
-	return p.awaitConditions(ctx, goals)
-}
-
-// planStarts returns the deployed number of replicas for each stopped service, by ID.
-func (p *project) planStarts(
-	ctx context.Context, all serviceGraph, services []swarm.Service,
-) (map[string]uint64, error) {
-	stopped := slices.DeleteFunc(slices.Clone(services), func(s swarm.Service) bool { return !isStopped(s.Spec) })
-	if len(stopped) == 0 {
-		return nil, nil
-	}
-
-	revisions, err := p.readRevisions(ctx) // it also tells the advice which files the stack was deployed from
-	if err != nil {
-		return nil, err
-	}
-
-	replicas := map[string]uint64{}
-	var idle []string
-	for _, s := range stopped {
-		isMigration := all.isMigration(s.Spec.Name)
-		replicas[s.ID] = revisions.findReplicas(&s.Spec, isMigration)
-
-		// A rollback leaves a migration idle on purpose, and a deploy would run that of the release it has taken back.
-		if replicas[s.ID] == 0 && (!isMigration || len(services) == 1) {
-			idle = append(idle, p.shorten(s.Spec.Name))
-		}
-	}
-
-	if len(idle) > 0 {
-		err := fmt.Errorf("%w: run 'shoal deploy %s'", errNoReplicas, strings.Join(idle, " "))
-		willRun := func(s swarm.Service) bool { return !isStopped(s.Spec) || replicas[s.ID] > 0 }
-		if !slices.ContainsFunc(services, willRun) {
-			return nil, err
-		}
-		fmt.Fprintln(p.cli.Err(), "WARNING:", err)
-	}
-	return replicas, nil
-}
-
-func replicasOf(spec swarm.ServiceSpec) uint64 {
-	if r := spec.Mode.Replicated; r != nil && r.Replicas != nil {
-		return *r.Replicas
-	}
-	return 1
-}
-
-func isStopped(spec swarm.ServiceSpec) bool { return replicasOf(spec) == 0 }
-
-// restart replaces the tasks of each service by its update policy.
-func (p *project) restart(ctx context.Context, services []swarm.Service) error {
-	return p.bringUp(ctx, services, func(s swarm.Service) error {
-		p.warnOfFreshFiles(&s.Spec)
-		return p.edit(ctx, s, "Restarting", requestRestart)
-	})
-}
-
-// warnOfFreshFiles says so if a restart does not keep the files of a service's containers, as Compose would.
-func (p *project) warnOfFreshFiles(spec *swarm.ServiceSpec) {
-	if !cluster.KeepsFiles(spec) || cluster.UpdateOrderOf(spec) != swarm.UpdateOrderStartFirst {
-		return
-	}
-
-	warning := fmt.Sprintf("WARNING: %s restarts without downtime, so its new containers lack the files that the old "+
-		"ones wrote outside volumes. Stopping and starting the service keeps such files.", p.shorten(spec.Name))
-	fmt.Fprintln(p.cli.Err(), progress.Wrap(warning, "  "))
-}
-
-func requestRestart(spec *swarm.ServiceSpec) { cluster.RequestRestart(&spec.TaskTemplate) }
-
-func (p *project) scale(ctx context.Context, s swarm.Service, verb string, replicas uint64) error {
-	return p.edit(ctx, s, verb, func(spec *swarm.ServiceSpec) {
-		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: &replicas}
-	})
-}
-
-// edit updates a service. Unlike `service update`, it leaves the rest of the spec exactly as the revision has it.
-func (p *project) edit(ctx context.Context, s swarm.Service, verb string, change func(*swarm.ServiceSpec)) error {
-	fmt.Fprintln(p.cli.Out(), verb, p.shorten(s.Spec.Name))
-	for try := 1; ; try++ {
-		found, err := p.cli.Client().ServiceInspect(ctx, s.ID, client.ServiceInspectOptions{})
+		fmt.Fprintln(p.cli.Out(), "Sending", signal, "to", t.name)
+		_, err := p.cli.Client().ContainerKill(ctx, containerOf(t.Task), client.ContainerKillOptions{Signal: signal})
 		if err != nil {
-			return err
-		}
-
-		update := client.ServiceUpdateOptions{Version: found.Service.Version, Spec: found.Service.Spec}
-		change(&update.Spec)
-		result, err := p.cli.Client().ServiceUpdate(ctx, s.ID, update)
-		for _, warning := range result.Warnings {
-			if strings.HasSuffix(warning, shoalapi.SecondWriterRisk) { // the deploy has shown the others
-				fmt.Fprintln(p.cli.Err(), "WARNING:", daemon.Printable(warning))
-			}
-		}
-		if err == nil || try == maxEdits || !strings.Contains(err.Error(), "update out of sequence") {
-			return err
+			return fmt.Errorf("task %s: %w", t.name, err)
 		}
 	}
-}
-
-// awaitConditions waits until each of the services is up or, if that is all that its condition asks for, has started.
-func (p *project) awaitConditions(ctx context.Context, goals []cluster.Dependency) error {
-	if len(goals) == 0 {
-		return nil
-	}
-
-	return p.await(ctx, func(ctx context.Context) (pending string, _ error) {
-		survey, err := deploy.TakeSurvey(ctx, p.cli, p.name)
-		if err != nil {
-			return "", err
-		}
-
-		for _, s := range survey.Services {
-			isAwaited := slices.ContainsFunc(goals, func(goal cluster.Dependency) bool {
-				return goal.Service == s.Name && !survey.Meets(s, goal)
-			})
-			if !isAwaited {
-				continue
-			}
-
-			pending = p.shorten(s.Name) + ": " + survey.FindCause(s)
-			if s.State == string(status.Failed) {
-				return "", errors.New(strings.TrimSpace(pending + "\n" + survey.FindOverlapHint(s)))
-			}
-		}
-		return pending, nil
-	})
-}
-
-// await calls look until that names nothing that is pending, for as long as a deploy would wait.
-func (p *project) await(ctx context.Context, look func(context.Context) (pending string, _ error)) error {
-	if p.cli.InDryRun() {
-		return nil
-	}
-
-	timeout := cmp.Or(time.Duration(p.waitSeconds)*time.Second, deploy.DefaultTimeout)
-	errLate := errors.New("timed out") // a request, or the caller, may have another deadline
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errLate)
-	defer cancel()
-
-	last := "the manager does not answer"
-	err := daemon.Poll(ctx, surveyInterval, func() (bool, error) {
-		pending, err := look(ctx)
-		last = cmp.Or(pending, last)
-		return pending == "", err
-	})
-	if errors.Is(err, errLate) {
-		return fmt.Errorf("timed out after %s: %s", timeout, last)
-	}
-	return err
-}
-
-// areDone reports whether the named services, or else all, are known to have completed.
-func (p *project) areDone(ctx context.Context, names []string) bool {
-	services, err := p.findServices(ctx, cluster.RoleViewer, names)
-	if err != nil {
-		return false
-	}
-
-	survey, err := deploy.TakeSurvey(ctx, p.cli.Cli, p.name)
-	return err == nil && !slices.ContainsFunc(services, func(s swarm.Service) bool { return !survey.IsDone(s.Spec.Name) })
-}
-
-var errAllDone = errors.New("all services have completed")
-
-// awaitAllDone returns errAllDone one look after [project.areDone], which leaves their last lines time to arrive.
-func (p *project) awaitAllDone(ctx context.Context, names []string) error {
-	for look, isDone := time.Tick(2*time.Second), false; ; isDone = p.areDone(ctx, names) {
-		select {
-		case <-look:
-		case <-ctx.Done():
-			return nil
-		}
-		if isDone {
-			return errAllDone
-		}
-	}
+	return nil
 }

@@ -2,7 +2,6 @@ package stack
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -88,7 +87,7 @@ func (p *project) prepareRun(ctx context.Context, flags *pflag.FlagSet, name str
 		image, err = p.chooseRunImage(ctx, opts, isSet(flags, "build"))
 	}
 
-	if image != "" && all.hasVolumes() {
+	if image != "" && hasVolumes(all) {
 		fmt.Fprintln(p.cli.Err(), noCheckpointWarning)
 	}
 
@@ -104,7 +103,7 @@ to undo a migration by this command. For an undo, migrate in a pre_start hook:
 see 'shoal docs migrations'.`
 
 // hasVolumes reports whether any of the services writes to a volume. A command can reach a database in each of them.
-func (all serviceGraph) hasVolumes() bool {
+func hasVolumes(all map[string]swarm.Service) bool {
 	isWrittenVolume := func(m mount.Mount) bool { return m.Type == mount.TypeVolume && cluster.HoldsData(m) }
 	for _, s := range all {
 		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && slices.ContainsFunc(c.Mounts, isWrittenVolume) {
@@ -116,12 +115,12 @@ func (all serviceGraph) hasVolumes() bool {
 
 // isOnlyForCommands reports whether no deploy has given the service replicas. s is zero if it does not exist.
 func (p *project) isOnlyForCommands(ctx context.Context, s swarm.Service) (bool, error) {
-	if s.ID == "" || !isStopped(s.Spec) {
+	if s.ID == "" || !cluster.IsStopped(&s.Spec) {
 		return s.ID == "", nil
 	}
 
-	revisions, err := p.readRevisions(ctx)
-	return revisions.findReplicas(&s.Spec, false) == 0, err
+	plan, err := p.operator().plan(ctx, p.newRequest(cluster.OperationStart, []string{s.Spec.Name}))
+	return !slices.Contains(listPlanned(plan), s.Spec.Name), err
 }
 
 // deployForRun deploys a service without replicas, and its missing dependencies. It changes no other service, because
@@ -177,20 +176,13 @@ func (p *project) chooseRunImage(ctx context.Context, opts deploy.Options, build
 
 // startDependencies starts the stopped services that the named one depends on.
 func (p *project) startDependencies(ctx context.Context, name string) error {
-	all, err := p.listDeployed(ctx)
-	if err != nil {
+	r := p.newRequest(cluster.OperationStart, []string{name})
+	r.OnlyDependencies = true
+
+	// Most commands have nothing to start, and so must work in the middle of an upgrade too.
+	o := operator{dryrun.NewCli(stderrCli{p.cli.Cli}), p.name} // standard output is for the command
+	if plan, err := o.plan(ctx, r); err != nil || len(plan.Stages) == 0 {
 		return err
 	}
-
-	stopped := all.findStoppedDependencies([]swarm.Service{all[p.name+"_"+name]})
-	if len(stopped) == 0 {
-		return nil
-	}
-
-	starter := *p
-	starter.cli = dryrun.NewCli(stderrCli{p.cli.Cli}) // standard output is for the command
-	if err := starter.start(ctx, stopped); !errors.Is(err, errNoReplicas) {
-		return err
-	}
-	return nil
+	return o.run(ctx, r)
 }

@@ -327,24 +327,3 @@ func (e *envCommand) runList(ctx context.Context, _ []string) error {
 		}
 	}, listed...)
 }
-
-// noteKeptVariables makes `stack rm` say that a stack's variables outlive it, as its volumes do.
-func noteKeptVariables(rm *cobra.Command, dockerCLI *dryrun.Cli) {
-	run := rm.RunE
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := run(cmd, args); err != nil {
-			return err
-		}
-
-		for _, stack := range args {
-			store := deploy.VariableStore{Cli: dockerCLI, Stack: stack}
-			stored, _ := store.Fetch(cmd.Context(), false) // an error only costs the note
-			if len(stored.Variables)+len(stored.GeneratedSecrets) > 0 {
-				fmt.Fprintf(dockerCLI.Out(),
-					"Keeping the values of %s's variables and generated secrets for a later deploy.\n"+
-						"To delete them, run 'shoal env rm --all -p %[1]s'.\n", stack)
-			}
-		}
-		return nil
-	}
-}

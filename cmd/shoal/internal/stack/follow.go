@@ -6,19 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/git"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
@@ -167,37 +164,6 @@ func unfollow(ctx context.Context, dockerCLI command.Cli, stack string) error {
 		return err
 	}
 	return resp.Body.Close()
-}
-
-// unfollowAll ends the following of those stacks that do, and returns the ones of which more is left to remove.
-func unfollowAll(ctx context.Context, dockerCLI command.Cli, stacks []string) (left []string, err error) {
-	var all []shoalapi.Following
-	// The removal reports a daemon that does not answer.
-	_, _ = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathFollows, daemon.MaxLongResponse, &all)
-
-	for _, stack := range stacks {
-		i := slices.IndexFunc(all, func(f shoalapi.Following) bool { return f.Stack == stack })
-		if i >= 0 {
-			fmt.Fprintln(dockerCLI.Out(), "Unfollowing", all[i].Spec.Source())
-			if err := unfollow(ctx, dockerCLI, stack); err != nil && !errdefs.IsNotFound(err) {
-				return nil, err
-			}
-		}
-		if i < 0 || !isEmptyStack(ctx, dockerCLI.Client(), stack) {
-			left = append(left, stack)
-		}
-	}
-	return left, nil
-}
-
-// isEmptyStack reports whether a stack is known to have no object, as when its first deploy has failed.
-func isEmptyStack(ctx context.Context, api client.APIClient, stack string) bool {
-	services, err1 := deployed.Services(ctx, api, stack)
-	networks, err2 := api.NetworkList(ctx, client.NetworkListOptions{Filters: deployed.Filter(stack)})
-	secrets, err3 := api.SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(stack)})
-	configs, err4 := api.ConfigList(ctx, client.ConfigListOptions{Filters: deployed.Filter(stack)})
-	return cmp.Or(err1, err2, err3, err4) == nil &&
-		len(services)+len(networks.Items)+len(secrets.Items)+len(configs.Items) == 0
 }
 
 // followWatch shows the leader's deploy of a stack as if it ran here.

@@ -20,7 +20,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -193,50 +192,6 @@ func addPreviewsToList(ls *cobra.Command, dockerCLI command.Cli) {
 		all, _ := listPreviews(cmd.Context(), dockerCLI, "") // the list is useful without them
 		printPreviews(dockerCLI.Err(), all)
 		return nil
-	}
-}
-
-// mayBePreview reports whether a stack is a preview, or has such a name and the swarm does not answer.
-func mayBePreview(ctx context.Context, dockerCLI command.Cli, stack string) bool {
-	if !strings.Contains(stack, "--") {
-		return false
-	}
-
-	_, err := deploy.FetchPreview(ctx, dockerCLI, stack)
-	return !errdefs.IsNotFound(err)
-}
-
-// removePreviewsFirst makes `stack rm` leave previews to the swarm, which also deletes their volumes.
-func removePreviewsFirst(rm *cobra.Command, dockerCLI *dryrun.Cli) {
-	run := rm.RunE
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, flags := cmd.Context(), cmd.Flags()
-
-		var ended, others []string
-		for _, stack := range args {
-			if !mayBePreview(ctx, dockerCLI, stack) {
-				others = append(others, stack)
-				continue
-			}
-
-			if err := deploy.EndPreview(ctx, dockerCLI, stack); err != nil {
-				return err
-			}
-			fmt.Fprintln(dockerCLI.Out(), "Removing preview", stack, "with its volumes")
-			ended = append(ended, stack)
-		}
-
-		if (isSet(flags, "wait") || !isSet(flags, "detach")) && !dockerCLI.InDryRun() {
-			for _, stack := range ended {
-				if err := deploy.AwaitPreviewEnd(ctx, dockerCLI, stack, timeoutOf(flags)); err != nil {
-					return err
-				}
-			}
-		}
-		if len(others) == 0 {
-			return nil
-		}
-		return run(cmd, others)
 	}
 }
 

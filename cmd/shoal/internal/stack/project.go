@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -23,6 +22,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -53,7 +53,12 @@ func defaultToFolder(c *cobra.Command, cli *dryrun.Cli) {
 			return fmt.Errorf("%w\n\nName a stack, or change to a folder with a compose.yaml", checkArgs(cmd, args))
 		}
 		if err == nil && cmd.Name() == "rm" {
-			err = confirm(cmd.Context(), cli, wordRemoval(cmd.Context(), cli, stack, nil), "naming the stack")
+			// The removal reports why there is no plan.
+			plan, _ := operator{cli, stack}.plan(cmd.Context(), shoalapi.OperationRequest{
+				Kind:    cluster.OperationRemove,
+				Removal: shoalapi.Removal{IsStackRm: true, Folder: &shoalapi.FolderFacts{}},
+			})
+			err = confirm(cmd.Context(), cli, wordRemoval(plan, stack, nil), "naming the stack")
 		}
 		if err != nil {
 			return err
@@ -84,8 +89,7 @@ type project struct {
 	// suggestsDeploy is set for a command outside `compose`, whose user may know only `shoal deploy`.
 	suggestsDeploy bool
 
-	waitSeconds uint32         // limits each wait, unless it is 0
-	killAfter   *time.Duration // if set, the client kills the tasks that take longer to stop
+	waitSeconds uint32 // limits each wait, unless it is 0
 
 	// find sets these.
 	name  string
@@ -168,7 +172,7 @@ func (p *project) deployOptions(names []string) (deploy.Options, error) {
 	return opts, err
 }
 
-func (p *project) listDeployed(ctx context.Context) (serviceGraph, error) {
+func (p *project) listDeployed(ctx context.Context) (map[string]swarm.Service, error) {
 	if err := p.find(); err != nil {
 		return nil, err
 	}
@@ -184,9 +188,9 @@ func (p *project) listNames(services []swarm.Service) (names []string) {
 }
 
 // resolveContainerNames replaces each container_name by its service's name, unless a service has that name itself.
-func (p *project) resolveContainerNames(all serviceGraph, names []string) []string {
+func (p *project) resolveContainerNames(all map[string]swarm.Service, names []string) []string {
 	names = slices.Clone(names)
-	for _, s := range all.list() {
+	for _, s := range all {
 		alias := s.Spec.Labels[cluster.LabelContainerName]
 		_, isService := all[p.name+"_"+alias]
 		if i := slices.Index(names, alias); i >= 0 && alias != "" && !isService {

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -56,30 +55,6 @@ func setProtection(ctx context.Context, dockerCLI command.Cli, stack string, p s
 	}
 	fmt.Fprintf(dockerCLI.Out(), "Stack %s is %s.\n", stack, state)
 	return nil
-}
-
-// checkProtectionFirst makes `stack rm` fail before it has ended a Git deployment or removed another stack.
-func checkProtectionFirst(rm *cobra.Command, dockerCLI command.Cli) {
-	run := rm.RunE
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		for _, stack := range args {
-			if err := checkRemovable(cmd.Context(), dockerCLI, stack); err != nil {
-				return err
-			}
-		}
-		return run(cmd, args)
-	}
-}
-
-// checkRemovable returns an error if the stack is protected.
-func checkRemovable(ctx context.Context, dockerCLI command.Cli, name string) error {
-	// After an error, the removal reports the cause, and the swarm enforces the protection anyway.
-	if stack, _ := deploy.Inspect(ctx, dockerCLI, name); !stack.IsProtected {
-		return nil
-	}
-
-	return fmt.Errorf("stack %s is protected, so nothing was removed:\nto remove it, first run "+
-		"'shoal stack unprotect %[1]s'\n%s", name, deploy.ProtectionGuide)
 }
 
 // askAboutLosses returns the value of [deploy.Options.Ask], which is nil unless a person can see a question and answer

@@ -4,177 +4,117 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"regexp"
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/prompt"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// pollInterval is how often `stack rm --wait` looks for what is left.
-const pollInterval = 100 * time.Millisecond
-
-// addRemoveWait adds --wait to `stack rm`. It also replaces docker/cli's --detach=false, which returns before the
-// tasks have stopped.
-func addRemoveWait(rm *cobra.Command, cli *dryrun.Cli) {
-	run := rm.RunE
+// replaceRemove makes `stack rm` an operation of the leader, and adds --wait.
+func replaceRemove(rm *cobra.Command, cli *dryrun.Cli) {
 	addWaitFlags(rm, false, "Wait until the stack's tasks have stopped and its networks are gone")
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		detach, err := cmd.Flags().GetBool("detach")
-		if err != nil {
-			return err
-		}
-		if detach && !isSet(cmd.Flags(), "wait") || cli.InDryRun() {
-			return run(cmd, args)
-		}
-
-		if timeoutOf(cmd.Flags()) <= 0 {
+	rm.RunE = func(cmd *cobra.Command, stacks []string) error {
+		ctx, flags := cmd.Context(), cmd.Flags()
+		waits := isSet(flags, "wait") || !isSet(flags, "detach")
+		if waits && timeoutOf(flags) <= 0 {
 			return errNoTimeout
 		}
-		if err := cmd.Flags().Set("detach", "true"); err != nil { // turns off docker/cli's own wait
-			return err
-		}
 
-		timeout := timeoutOf(cmd.Flags())
-		ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
-		defer cancel()
-
-		// Tasks outlive their service, so collect the service IDs before removing the stack.
-		var ids []string
-		for _, stack := range args {
-			services, err := deployed.Services(ctx, cli.Client(), stack)
+		// No stack goes before all have passed their checks and questions.
+		var requests []shoalapi.OperationRequest
+		for _, stack := range stacks {
+			r, err := prepareStackRm(ctx, cli, stack)
 			if err != nil {
 				return err
 			}
 
-			for _, s := range services {
-				ids = append(ids, s.ID)
+			if waits {
+				r.Timeout = timeoutOf(flags)
 			}
+			requests = append(requests, r)
 		}
 
-		if err := run(cmd, args); err != nil {
-			return err
+		var errs []error
+		for i, stack := range stacks {
+			errs = append(errs, operator{cli, stack}.remove(ctx, requests[i], waits))
 		}
+		return errors.Join(errs...)
+	}
+}
 
-		var left string
-		var down []string
-		err = daemon.Poll(ctx, pollInterval, func() (bool, error) {
-			left, down, err = findLeftover(ctx, cli.Client(), args, ids)
-			return left == "", err
-		})
-		if err != nil && left != "" {
-			return fmt.Errorf("%s: %w", left, err)
-		}
+// prepareStackRm returns the request that removes a stack, unless its plan is refused or declined.
+func prepareStackRm(ctx context.Context, cli *dryrun.Cli, stack string) (r shoalapi.OperationRequest, err error) {
+	if strings.Trim(stack, " \t\r\n\"'") == "" {
+		return r, fmt.Errorf("invalid stack name: %q", stack)
+	}
 
-		if err == nil && len(down) > 0 {
-			fmt.Fprintf(cli.Err(), "WARNING: did not wait for tasks on nodes that are down; "+
-				"they will stop when their node is back: %s\n", strings.Join(down, ", "))
-		}
+	p := &project{cli: cli, name: stack}
+	files := compose.Options{Stdin: cli.In(), Env: compose.Environment()}
+	if name, err := compose.FindProject(&files, ""); err == nil && name == stack {
+		p.files = files
+	}
+	if p.hasFolder() && deploy.CheckOrigin(ctx, cli, stack, files.Files[0]) != nil {
+		p.files = compose.Options{}
+	}
 
+	r = shoalapi.OperationRequest{Kind: cluster.OperationRemove, Removal: shoalapi.Removal{IsStackRm: true}}
+	r.Removal.Folder, err = p.describeFolder(ctx)
+	if err != nil {
+		return r, err
+	}
+
+	plan, err := p.operator().planRemoval(ctx, r)
+	if err != nil {
+		return r, err
+	}
+	return r, p.operator().askAnyway(ctx, plan)
+}
+
+// planRemoval returns a removal's plan, and prints its warnings. It fails if the plan is refused.
+func (o operator) planRemoval(ctx context.Context, r shoalapi.OperationRequest) (shoalapi.OperationPlan, error) {
+	plan, err := o.plan(ctx, r)
+	if err != nil {
+		return plan, err
+	}
+	if refused := shoalapi.FilterFindings(plan.Findings, shoalapi.SeverityRefusal); len(refused) > 0 {
+		return plan, explainRefusal(r.Kind, refused)
+	}
+
+	o.printWarnings(plan.Findings)
+	return plan, nil
+}
+
+// askAnyway returns an error if a plan has a question, and a person at a terminal declines. Scripts rely on the exit
+// code of a removal, so they get only the warning.
+func (o operator) askAnyway(ctx context.Context, plan shoalapi.OperationPlan) error {
+	isQuestion := func(f shoalapi.PlanFinding) bool { return f.Severity == shoalapi.SeverityQuestion }
+	if !slices.ContainsFunc(plan.Findings, isQuestion) || askAboutLosses(o.cli) == nil || o.cli.InDryRun() {
+		return nil
+	}
+	return prompt.Confirm(ctx, o.cli, "Remove it anyway?", "nothing was removed")
+}
+
+// remove begins a removal whose warnings [operator.planRemoval] has printed, and says what stays.
+func (o operator) remove(ctx context.Context, r shoalapi.OperationRequest, waits bool) error {
+	plan, err := o.send(ctx, r)
+	if err != nil {
 		return err
 	}
-}
 
-// hideRevisionConfigs keeps `stack rm` from listing the configs that hold the stack's history. No user has made them.
-func hideRevisionConfigs(rm *cobra.Command, cli *dryrun.Cli) {
-	run := rm.RunE
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		restore := cli.RedirectOut(revisionFilter{cli.Out()})
-		defer restore()
-		return run(cmd, args)
-	}
-}
-
-var revisionRemoval = regexp.MustCompile(`\ARemoving config \S+\.revision\.\d+\n\z`)
-
-// revisionFilter drops docker/cli's line about a revision's config, which comes as one write.
-type revisionFilter struct{ w io.Writer }
-
-func (f revisionFilter) Write(line []byte) (int, error) {
-	if revisionRemoval.Match(line) {
-		return len(line), nil
-	}
-	return f.w.Write(line)
-}
-
-// removeWholly calls remove, and again if a rollout has created a service after that had listed them. The first call
-// ends the rollout.
-func removeWholly(ctx context.Context, api client.APIClient, stacks []string, remove func([]string) error) error {
-	seen := map[string]bool{}
-	look := func() (withServices []string, hasNew bool) {
-		for _, stack := range stacks {
-			services, _ := deployed.Services(ctx, api, stack) // remove reports why they cannot be listed
-			for _, s := range services {
-				withServices, hasNew = append(withServices, stack), hasNew || !seen[s.ID]
-				seen[s.ID] = true
-			}
-		}
-		return slices.Compact(withServices), hasNew
-	}
-
-	look()
-	err := remove(stacks)
-	left, hasNew := look()
+	defer printNotes(o.cli.Out(), plan.Findings)
 	switch {
-	case !hasNew:
-		return err
-	case len(left) < len(stacks): // err may be about another stack
-		return errors.Join(err, remove(left))
+	case len(plan.Stages)+len(plan.Findings) == 0:
+		fmt.Fprintln(o.cli.Err(), "Nothing found in stack:", o.stack)
+		return nil
+	case !waits:
+		return o.detach(plan)
 	}
-	return remove(left)
-}
-
-// findLeftover describes a task or network that remains of the removed stacks, or returns "" if there is none. Tasks
-// on down nodes do not count, because their state is never updated; those nodes are returned in down.
-func findLeftover(
-	ctx context.Context,
-	api client.APIClient,
-	stacks, serviceIDs []string,
-) (left string, down []string, err error) {
-	tasks, err := api.TaskList(ctx, client.TaskListOptions{})
-	if err != nil {
-		return "", nil, err
-	}
-
-	nodes, err := api.NodeList(ctx, client.NodeListOptions{})
-	if err != nil {
-		return "", nil, err
-	}
-
-	for _, t := range tasks.Items {
-		if !slices.Contains(serviceIDs, t.ServiceID) || cluster.Terminal(t.Status.State) {
-			continue
-		}
-
-		i := slices.IndexFunc(nodes.Items, func(n swarm.Node) bool { return n.ID == t.NodeID })
-		if i < 0 || nodes.Items[i].Status.State != swarm.NodeStateDown {
-			return fmt.Sprintf("task %s is %s", t.ID, t.Status.State), nil, nil
-		}
-
-		if name := nodes.Items[i].Description.Hostname; !slices.Contains(down, name) {
-			down = append(down, name)
-		}
-	}
-
-	for _, stack := range stacks {
-		networks, err := api.NetworkList(ctx, client.NetworkListOptions{Filters: deployed.Filter(stack)})
-		if err != nil {
-			return "", nil, err
-		}
-
-		for _, n := range networks.Items {
-			return fmt.Sprintf("network %s still exists", n.Name), nil, nil
-		}
-	}
-
-	return "", down, nil
+	return o.follow(ctx, plan)
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 
 	"github.com/docker/cli/cli"
@@ -91,42 +90,4 @@ func endRestriction(ctx context.Context, dockerCLI command.Cli, stack, name stri
 
 	fmt.Fprintf(dockerCLI.Out(), "Restriction %s has ended. The next deploy of %s follows its files.\n", name, stack)
 	return nil
-}
-
-// noteKeptRestrictions makes `stack rm` name what a later deploy will keep closed.
-func noteKeptRestrictions(rm *cobra.Command, dockerCLI command.Cli) {
-	run := rm.RunE
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := run(cmd, args); err != nil {
-			return err
-		}
-
-		for _, stack := range args {
-			printKeptRestrictions(cmd.Context(), dockerCLI, stack)
-		}
-		return nil
-	}
-}
-
-func printKeptRestrictions(ctx context.Context, dockerCLI command.Cli, stack string) {
-	all, _ := fetchRestrictions(ctx, dockerCLI, stack) // an error only costs the note
-	if len(all) == 0 {
-		return
-	}
-
-	out := dockerCLI.Out()
-	fmt.Fprintf(out, "Keeping the restrictions of %s for a later deploy:\n", stack)
-	for _, r := range all {
-		words := strings.SplitAfter(daemon.Printable(r.Name+" ("+r.Text+")"), " ")
-		fmt.Fprintln(out, text.Fill(words, "  ", "    "))
-	}
-
-	isMaintenance := func(r shoalapi.KeptRestriction) bool { return r.Name == shoalapi.RestrictionMaintenance }
-	if slices.ContainsFunc(all, isMaintenance) {
-		fmt.Fprintln(out, "To end the maintenance: shoal stack maintenance --off", stack)
-	}
-	if others := slices.DeleteFunc(all, isMaintenance); len(others) > 0 {
-		fmt.Fprintf(out, "To end a restriction: shoal stack restrictions --end %s %s\n",
-			daemon.Printable(others[0].Name), stack)
-	}
 }

@@ -4,11 +4,9 @@
 package stack
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
-	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -20,7 +18,7 @@ import (
 func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 	root.AddCommand(newDeployCommand(cli), newStatusCommand(cli), newComposeCommand(cli), newEnvCommand(cli))
 	if rm, _, err := root.Find([]string{"service", "rm"}); err == nil && rm.Name() == "rm" {
-		checkPathsFirst(rm, cli, hasNameOrID)
+		checkPathsFirst(rm, cli)
 	}
 
 	for _, c := range root.Commands() {
@@ -38,16 +36,7 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				addPreviewsToList(sub, cli)
 				noteUnlistedStacks(sub, cli)
 			case "rm":
-				hideRevisionConfigs(sub, cli)
-				finishRemove(sub, cli)
-				checkPathsFirst(sub, cli, isInStack)
-				addRemoveWait(sub, cli)
-				noteKeptVariables(sub, cli)
-				noteKeptRestrictions(sub, cli)
-				checkRightsFirst(sub, cli)
-				keepKeysFirst(sub, cli)
-				removePreviewsFirst(sub, cli)
-				checkProtectionFirst(sub, cli)
+				replaceRemove(sub, cli)
 			}
 		}
 
@@ -68,24 +57,6 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				defaultToFolder(sub, cli)
 			}
 		}
-	}
-}
-
-// finishRemove makes `stack rm` end a stack's following first, and go on after an interrupt.
-func finishRemove(rm *cobra.Command, cli command.Cli) {
-	run := rm.RunE
-	rm.RunE = func(cmd *cobra.Command, args []string) error {
-		outer := cmd.Context()
-		defer cmd.SetContext(outer)
-
-		return daemon.Finish(outer, cli, func(ctx context.Context) error {
-			cmd.SetContext(ctx)
-			left, err := unfollowAll(ctx, cli, args)
-			if err != nil || len(left) == 0 {
-				return err
-			}
-			return removeWholly(ctx, cli.Client(), left, func(stacks []string) error { return run(cmd, stacks) })
-		})
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 // revisionCommands lists the subcommands of `stack` that make a revision. Deploys and changes of variables check for
-// themselves. Commands that make no revision, such as `stack maintenance`, stay usable during an upgrade.
+// themselves, as do operations. The other commands, such as `stack maintenance`, stay usable during an upgrade.
 var revisionCommands = []string{"rollback", "restore", "follow", "sync"}
 
 // checkUpgradeFirst makes a subcommand of `stack` begin with [checkUpgrade].
