@@ -223,6 +223,13 @@ func TestConsoleStoresTheValuesOfANewStack(t *testing.T) {
 	edit := newDatabaseStack("")
 	edit.IsNew, edit.Revision = false, 1
 	c.expect("actions/deploy/preview", edit, `"Changes":[]`)
+
+	// The values outlast the stack, until the user deletes them.
+	shop := &wire.Input{Target: "shop"}
+	c.apply("remove-stack", shop, `"Action":"remove-secret"`, `"Action":"remove-variables"`)
+	c.expect("views/values/shop", nil, `"Value":"hunter2"`)
+	c.apply("remove-secret", &wire.Input{Target: "shop_key"}, `"Action":"remove","Name":"shop_key"`)
+	c.apply("remove-variables", shop, `"Action":"remove","Name":"DB_PASSWORD"`)
 }
 
 func TestConsoleNamesTheServicesThatAnEditKeeps(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
 )
@@ -47,7 +48,6 @@ const (
 func allActions() map[string]action {
 	return map[string]action{
 		"scale":    {roles.Operate, findService, scaleService, previewed},
-		"restart":  {roles.Operate, findService, restartService, previewed},
 		"run":      {roles.Operate, findService, runJob, previewed},
 		"image":    {roles.Deploy, findService, changeImage, previewed},
 		"rollback": {roles.Deploy, findService, rollBackService, previewed},
@@ -55,10 +55,22 @@ func allActions() map[string]action {
 
 		"deploy":         {roles.Deploy, findStack, deployStack, previewed},
 		"rollback-stack": {roles.Deploy, findStack, rollBackStack, previewed},
-		"remove-stack":   {roles.Operate, findStack, removeStack, previewed},
 		"protect-stack":  {roles.Deploy, findStack, protectStack, direct},
 		"rotate-secret":  {roles.Operate, findSecret, rotateSecret, previewed},
 		"rotate-config":  {roles.Operate, findConfig, rotateConfig, previewed},
+
+		"start":         {roles.Operate, findStackService, operate(cluster.OperationStart), planned},
+		"stop":          {roles.Operate, findStackService, operate(cluster.OperationStop), planned},
+		"restart":       {roles.Operate, findService, restartService, planned},
+		"remove":        {roles.Operate, findStackService, operate(cluster.OperationRemove), planned},
+		"start-stack":   {roles.Operate, findStack, operate(cluster.OperationStart), planned},
+		"stop-stack":    {roles.Operate, findStack, operate(cluster.OperationStop), planned},
+		"restart-stack": {roles.Operate, findStack, operate(cluster.OperationRestart), planned},
+		"remove-stack":  {roles.Operate, findStack, operate(cluster.OperationRemove), planned},
+
+		"remove-secret":    {roles.Operate, findSecret, removeSecret, previewed},
+		"remove-variables": {roles.Deploy, findStack, removeVariables, previewed},
+		"end-restriction":  {roles.Administer, findStack, endRestriction, previewed},
 
 		"begin-maintenance": {roles.Operate, findStack, beginMaintenance, direct},
 		"end-maintenance":   {roles.Operate, findStack, endMaintenance, direct},
@@ -103,7 +115,10 @@ func allActions() map[string]action {
 }
 
 // target is the object of an action. Its id is safe in a path.
-type target struct{ id, name, stack string }
+type target struct {
+	id, name, stack string
+	isService       bool
+}
 
 // call is one run of an action, on the swarm or on a copy.
 type call struct {

@@ -27,6 +27,9 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 	job.Mode.ReplicatedJob = &swarm.ReplicatedJob{}
 	must(f.control.CreateService(t.Context(), job, control.UpdateOptions{}))
 
+	f.addService("lone", 2)
+	edit(f, f.service("lone").ID, func(s *cluster.Service) { s.Spec.Labels = nil })
+
 	for _, step := range []struct {
 		action string
 		in     wire.Input
@@ -38,11 +41,11 @@ func TestActionsDoWhatTheyPreview(t *testing.T) {
 			"service update shop_api [{deploy.replicas 5 2}] no task restarts"},
 		{"image", wire.Input{Target: "shop_api", Image: " api:2\n"},
 			"service update shop_api [{image api:1 api:2}] 2 tasks replaced, 1 at a time"},
-		{"restart", wire.Input{Target: "bank_api"},
-			"service update bank_api [{force_update 0 1}] 2 tasks replaced, 1 at a time"},
+		{"restart", wire.Input{Target: "lone"},
+			"service update lone [{force_update 0 1}] 2 tasks replaced, 1 at a time"},
 		{"run", wire.Input{Target: "shop_job"}, "service update shop_job [] the job runs"},
 		{"drain", wire.Input{Target: "node1"}, // TestDrainPreviewNamesWhatGoesDown has its warnings
-			"node update node1 [{Availability active drain}] 4 tasks stopped, and no other node is active"},
+			"node update node1 [{Availability active drain}] 6 tasks stopped, and no other node is active"},
 		{"activate", wire.Input{Target: "node1id"}, "node update node1 [{Availability drain active}] "},
 		{"label", wire.Input{Target: "node1", Labels: map[string]string{"zone": "a"}},
 			"node update node1 [{Labels[zone]  a}] "},
@@ -102,12 +105,16 @@ func TestRolesOfActions(t *testing.T) {
 	must(f.control.CreateConfig(t.Context(), swarm.ConfigSpec{Annotations: named, Data: []byte("x")}))
 	f.write(store.Create(&cluster.Silence{ID: "shop", Spec: cluster.SilenceSpec{Stack: "shop"}}))
 	f.write(store.Create(&cluster.Volume{ID: "node1", Name: "shop_db", Home: "node1id"}))
+	f.write(store.Create(&cluster.Variables{Stack: "shop"}))
 
 	// The actions of operators, with a target in their stack. All others, also new ones, must be for admins.
 	targets := map[string]string{
 		"scale": "shop_api", "restart": "shop_api", "run": "shop_api", "image": "shop_api", "rollback": "shop_api",
 		"rotate-secret": "shop_api", "rotate-config": "shop_api",
 		"deploy": "shop", "rollback-stack": "shop", "remove-stack": "shop", "silence": "shop", "unsilence": "shop",
+		"start": "shop_api", "stop": "shop_api", "remove": "shop_api", "remove-secret": "shop_api",
+		"start-stack": "shop", "stop-stack": "shop", "restart-stack": "shop",
+		"remove-variables": "shop",
 		"begin-maintenance": "shop", "end-maintenance": "shop",
 		"sync-stack": "shop", "promote": "shop_api", "protect-stack": "shop", "change-variables": "shop",
 		"create-from-git": "shop", "change-git-settings": "shop", "disconnect-git": "shop", "rollback-with-data": "shop",
@@ -147,7 +154,7 @@ func TestBadInput(t *testing.T) {
 		{"deploy", wire.Input{Target: "--help"}, "invalid name"},
 		{"remove-rule", wire.Input{Target: "a/../b"}, "invalid name"},
 		{"remove-stack", wire.Input{}, "invalid name"},
-		{"remove-stack", wire.Input{Target: "shop"}, "install shoal beside shoald"},
+		{"rollback-stack", wire.Input{Target: "shop"}, "install shoal beside shoald"},
 	} {
 		w := f.post("admin", c.action+"/preview", c.in)
 		if got := decode[wire.Error](t, w, w.Code).Message; !strings.Contains(got, c.want) {

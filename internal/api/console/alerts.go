@@ -45,7 +45,7 @@ func findSilence(r view.Reader, in *wire.Input) (target, error) {
 	if !ok {
 		return target{}, errdefs.ErrNotFound.WithMessage("silence " + in.Target + " not found")
 	}
-	return target{s.ID, s.ID, s.Spec.Stack}, nil
+	return target{id: s.ID, name: s.ID, stack: s.Spec.Stack}, nil
 }
 
 func findRuleName(_ view.Reader, in *wire.Input) (target, error) { return namedTarget(in.Rule.Name) }

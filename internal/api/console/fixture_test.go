@@ -23,6 +23,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stacks"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -51,7 +52,7 @@ func newFixture(t testing.TB) *fixture {
 	})
 
 	runs := dryrun.New(dryrun.Config{Control: f.control})
-	f.api = runs.Wrap(httpapi.New(httpapi.Config{Control: f.control, Jobs: f.control}))
+	f.api = runs.Wrap(httpapi.New(httpapi.Config{Control: f.control, Jobs: f.control, Stacks: stacks.New(f.control)}))
 	f.stubs = http.NewServeMux()
 	f.stubs.Handle("/", f.api)
 	f.server = New(Config{

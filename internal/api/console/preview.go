@@ -146,7 +146,7 @@ func hashJSON(basis any) (string, error) {
 // confirm checks that the action would still do what the user saw, and guards c.api against later changes.
 func (c *call) confirm(ctx context.Context) error {
 	if c.input.Basis == "" {
-		return invalidArgument("this action needs the Basis of its preview")
+		return errNoBasis()
 	}
 
 	p, err := c.rehearse(ctx)
@@ -164,6 +164,8 @@ func (c *call) confirm(ctx context.Context) error {
 	c.api.handler = &versionGuard{api: c.api, expected: specVersions(c.base.Records)}
 	return nil
 }
+
+func errNoBasis() error { return invalidArgument("this action needs the Basis of its preview") }
 
 // refuseOutdated returns the error that makes the page show p instead of the preview that the user has confirmed.
 func (c *call) refuseOutdated(p *wire.Preview) error {

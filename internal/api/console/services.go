@@ -19,7 +19,12 @@ func findService(r view.Reader, in *wire.Input) (target, error) {
 	if err != nil {
 		return target{}, err
 	}
-	return target{s.ID, s.Spec.Name, s.Spec.Labels[cluster.LabelStack]}, nil
+	return target{
+		id:        s.ID,
+		name:      s.Spec.Name,
+		stack:     s.Spec.Labels[cluster.LabelStack],
+		isService: true,
+	}, nil
 }
 
 // updateService reads the target's spec, edits it and writes it back. rollback is that parameter of the Engine API.
@@ -54,8 +59,28 @@ func scaleService(ctx context.Context, c *call) (string, error) {
 	return fmt.Sprintf("Scaling %s to %d", c.target.name, *c.input.Replicas), err
 }
 
-func restartService(ctx context.Context, c *call) (string, error) {
+// restartService is an operation for a stack's service. Any other has no plan, and gets Docker's forced update.
+func restartService(ctx context.Context, c *call) (_ string, err error) {
+	if c.target.stack != "" {
+		return operate(cluster.OperationRestart)(ctx, c)
+	}
+
+	c.action.apply = forceUpdate
+	if c.isDryRun {
+		c.plan, err = c.rehearse(ctx)
+		return "", err
+	}
+	if err := c.confirm(ctx); err != nil {
+		return "", err
+	}
+	return forceUpdate(ctx, c)
+}
+
+func forceUpdate(ctx context.Context, c *call) (string, error) {
 	return "Restarting " + c.target.name, c.updateService(ctx, "none", func(spec *swarm.ServiceSpec) error {
+		if cluster.IsStopped(spec) {
+			return invalidArgument("service %s has no replicas to restart: scale it instead", spec.Name)
+		}
 		spec.TaskTemplate.ForceUpdate++
 		return nil
 	})

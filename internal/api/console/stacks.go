@@ -116,10 +116,6 @@ func rollBackStack(ctx context.Context, c *call) (string, error) {
 	return "Rolling back " + c.target.name, err
 }
 
-func removeStack(ctx context.Context, c *call) (string, error) {
-	return "Removing " + c.target.name, c.editStack(ctx, shoalapi.StackEdit{Remove: true})
-}
-
 func protectStack(ctx context.Context, c *call) (string, error) {
 	message := c.target.name + " is no longer protected"
 	if c.input.Protect {
@@ -135,7 +131,7 @@ func findSecret(r view.Reader, in *wire.Input) (target, error) {
 	if !ok || !r.Person.May(roles.See, s.Spec.Labels[cluster.LabelStack]) {
 		return target{}, errdefs.ErrNotFound.WithMessage("secret " + in.Target + " not found")
 	}
-	return target{s.ID, s.Spec.Name, s.Spec.Labels[cluster.LabelStack]}, nil
+	return target{id: s.ID, name: s.Spec.Name, stack: s.Spec.Labels[cluster.LabelStack]}, nil
 }
 
 func findConfig(r view.Reader, in *wire.Input) (target, error) {
@@ -143,7 +139,7 @@ func findConfig(r view.Reader, in *wire.Input) (target, error) {
 	if !ok || !r.Person.May(roles.See, c.Spec.Labels[cluster.LabelStack]) {
 		return target{}, errdefs.ErrNotFound.WithMessage("config " + in.Target + " not found")
 	}
-	return target{c.ID, c.Spec.Name, c.Spec.Labels[cluster.LabelStack]}, nil
+	return target{id: c.ID, name: c.Spec.Name, stack: c.Spec.Labels[cluster.LabelStack]}, nil
 }
 
 func rotateSecret(ctx context.Context, c *call) (string, error) {

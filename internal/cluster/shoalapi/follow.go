@@ -102,10 +102,9 @@ type ChildJob struct {
 // ActionAcceptCorrections is the remedy of deploying with [StackEdit.AcceptCorrections].
 const ActionAcceptCorrections RemedyAction = "accept-corrections"
 
-// StackEdit asks for a stack's removal, its rollback, or else the deploy of files. The child reads none from the disk.
+// StackEdit asks for a stack's rollback, or else the deploy of files. The child reads none from the disk.
 type StackEdit struct {
 	Stack    string
-	Remove   bool      `json:",omitempty"`
 	Rollback *Rollback `json:",omitempty"`
 	// Variables asks for a change of the stored variables, in place of a deploy of Files.
 	Variables *VariableEdit `json:",omitempty"`

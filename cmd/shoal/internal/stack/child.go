@@ -68,7 +68,7 @@ func newChildCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 			c.reports = json.NewEncoder(os.NewFile(shoalapi.ChildReports, "reports"))
 			go c.readOrders(input)
 			if job.Edit != nil {
-				c.reportFailure(c.edit(cmd, job.Edit))
+				c.reportFailure(c.edit(cmd.Context(), job.Edit))
 				return nil
 			}
 
@@ -279,7 +279,7 @@ func checkFollowed(stack *compose.Stack, job *shoalapi.GitDeploy) error {
 }
 
 // edit makes a change that a user of the console has asked for. It does not wait for the rollout.
-func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
+func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
 	opts := deploy.Defaults(deploy.FromConsole)
 	opts.Stack, opts.Prune, opts.Allow, opts.AcceptsCorrections = job.Stack, job.Prune, job.Allow, job.AcceptCorrections
 	opts.Compose = (&compose.Bundle{Files: job.Files, Attachments: job.Attachments}).Options()
@@ -288,18 +288,14 @@ func (c *child) edit(cmd *cobra.Command, job *shoalapi.StackEdit) (err error) {
 	var kept []shoalapi.PlanFinding
 	var done deploy.Submitted
 	switch {
-	case job.Remove:
-		rm, _, _ := cmd.Parent().Find([]string{"rm"}) // docker/cli exports only the command
-		rm.SetContext(cmd.Context())
-		err = rm.RunE(rm, []string{job.Stack})
 	case job.Variables != nil:
-		done, err = deploy.EditVariables(cmd.Context(), c.cli, opts, *job.Variables)
+		done, err = deploy.EditVariables(ctx, c.cli, opts, *job.Variables)
 	case job.Rollback != nil:
-		done, err = deploy.RollBack(cmd.Context(), c.cli, opts, job.Rollback.To)
+		done, err = deploy.RollBack(ctx, c.cli, opts, job.Rollback.To)
 	default:
-		done, err = deploy.Start(cmd.Context(), c.cli, opts)
+		done, err = deploy.Start(ctx, c.cli, opts)
 		if err == nil && job.ListsLosses && !job.Prune { // only a preview shows findings
-			kept, err = c.findKeptServices(cmd.Context(), done.Stack)
+			kept, err = c.findKeptServices(ctx, done.Stack)
 		}
 	}
 	if err != nil {

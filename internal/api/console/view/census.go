@@ -101,6 +101,8 @@ func (s *Swarm) summarize(svc *cluster.Service, signals status.Signals) serviceS
 		Ports:   publishedPorts(svc),
 		URLs:    siteURLs(svc),
 		Load:    s.census.loadOf(svc.ID),
+
+		IsStopped: cluster.IsStopped(&svc.Spec),
 	}}
 
 	assessed := status.Assess(s.Records, svc, s.Now, signals, status.ForPeople)

@@ -67,6 +67,9 @@ func describeTrial(svc *cluster.Service) *wire.Trial {
 // serviceActions returns the actions that make sense for a service.
 func serviceActions(svc *cluster.Service) []string {
 	actions := []string{"image", "shell"}
+	if stackOf(svc) != "" {
+		actions = append(actions, "start", "stop", "remove")
+	}
 	if svc.JobStatus != nil {
 		return append(actions, "run")
 	}

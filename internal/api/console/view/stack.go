@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -29,7 +30,8 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 		Follow:   r.describeFollow(name),
 		Policy:   r.describePolicy(name),
 		Can: r.Allowed(name,
-			"deploy", "rollback-stack", "remove-stack", "sync-stack", "rotate-secret", "rotate-config",
+			"start-stack", "stop-stack", "restart-stack", "remove-stack",
+			"deploy", "rollback-stack", "sync-stack", "rotate-secret", "rotate-config",
 			"protect-stack", "change-variables", "change-git-settings", "disconnect-git",
 			"rollback-with-data", "restore-stack", "begin-maintenance"),
 	}
@@ -51,6 +53,7 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 	r.addAuthors(out)
 	r.addRollout(out)
 	r.addUnstoredVariables(out)
+	r.addOperations(out)
 	r.addPreviews(out)
 
 	objects := len(out.Services) + len(out.Networks) + len(out.Secrets) + len(out.Configs) + len(out.Revisions)
@@ -87,6 +90,28 @@ func (r Reader) addRollout(out *wire.Stack) {
 			out.Behind[s.Name] = s.Revision
 		case !s.Steps.Held && out.Revisions[0].State.HasEnded(): // on its way, it has parts of two revisions
 			out.Changed = append(out.Changed, s.Name)
+		}
+	}
+}
+
+// addOperations adds the running operations, and the latest if it has failed. No client waits for those of the console.
+func (r Reader) addOperations(out *wire.Stack) {
+	var all []*cluster.Operation
+	for op := range store.List[*cluster.Operation](r.Records) {
+		if op.Stack == out.Name {
+			all = append(all, op)
+		}
+	}
+	slices.SortFunc(all, func(a, b *cluster.Operation) int { return cmp.Compare(a.BaseIndex, b.BaseIndex) })
+
+	for i, op := range all {
+		failure := strings.TrimSpace(strings.Join(op.Errors, "\n") + "\n" + op.Failure)
+		row := wire.Operation{Action: op.Action, CreatedAt: op.CreatedAt, HasFailed: !op.IsRunning() && failure != ""}
+		if row.HasFailed && r.Person.May(roles.Operate, out.Name) {
+			row.Failure = failure
+		}
+		if op.IsRunning() || (row.HasFailed && i == len(all)-1) {
+			out.Operations = append(out.Operations, row)
 		}
 	}
 }

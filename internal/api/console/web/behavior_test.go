@@ -40,6 +40,7 @@ func TestBehavior(t *testing.T) {
 		"config":           testConfig,
 		"losses":           testLosses,
 		"remedies":         testRemedies,
+		"operations":       testOperations,
 		"open databases":   testOpenDatabases,
 		"restore":          testRestore,
 		"maintenance":      testMaintenance,

@@ -38,7 +38,8 @@ secrets:
 
 var allActions = strings.Fields(`scale restart image rollback run shell deploy rollback-stack remove-stack drain
 	activate label rotate-secret rotate-config silence add-receiver sync-stack promote protect-stack change-variables
-	change-git-settings disconnect-git back-up-volume restore-volume restore-stack rollback-with-data begin-maintenance`)
+	change-git-settings disconnect-git back-up-volume restore-volume restore-stack rollback-with-data begin-maintenance
+	start stop remove start-stack stop-stack restart-stack`)
 
 func ago(minutes int) time.Time { return now.Add(-time.Duration(minutes) * time.Minute) }
 

@@ -290,3 +290,44 @@ func testRemedies(t *testing.T, s *fakeServer, p *browser.Page) {
 		Attachments: []wire.File{},
 	})
 }
+
+func testOperations(t *testing.T, s *fakeServer, p *browser.Page) {
+	p.Visit("#/stack/shop")
+	p.Press("Stop shop", "Stop")
+	p.SeeMessage("Applied stop-stack")
+
+	kept := shoalapi.Remedy{Action: shoalapi.ActionRemoveSecret, Targets: []string{"shop_key"}}
+	s.update(func(st *state) {
+		stack := typical.stack()
+		for id, service := range stack.Services {
+			service.IsStopped, service.State = true, "stopped"
+			stack.Services[id] = service
+		}
+		stack.Operations = []wire.Operation{
+			{Action: cluster.OperationStart, CreatedAt: ago(6), HasFailed: true, Failure: "timed out after 5m0s"},
+		}
+
+		st.views["stack"] = stack
+		st.preview.Findings = []shoalapi.PlanFinding{
+			{Severity: shoalapi.SeverityNote, Text: "Keeping secret shop_key", Remedy: kept},
+		}
+	})
+	p.See("Start failed", "timed out after 5m0s")
+	p.SeeNo("Restart")
+	p.Press("Start shop", "Start")
+	p.SeeMessage("Applied start-stack")
+
+	// What a removal keeps can be deleted only afterwards.
+	p.Press("Remove shop")
+	p.SeeIn("dialog", "Keeping secret shop_key")
+	p.SeeNo("Delete secret")
+	p.Press("Remove")
+	p.See("Kept from shop")
+	p.Audit()
+	p.Press("Delete secret shop_key", "Delete")
+	p.SeeMessage("Applied remove-secret")
+	p.SeeNo("Kept from shop")
+
+	shop := wire.Input{Target: "shop", Basis: "first"}
+	wantApplied(t, s, shop, shop, shop, wire.Input{Target: "shop_key", Basis: "first"})
+}

@@ -100,6 +100,7 @@ type ServiceRow struct {
 	Mode     string // replicated, global, replicated-job or global-job
 	// State is the word of the service's verdict, or "warning" for one that is up and has another problem.
 	State            string
+	IsStopped        bool `json:",omitempty"` // it is replicated, and has no replicas
 	Running, Desired int
 	Image            string    // without the digest
 	Ports            []string  `json:",omitempty"` // such as "8080:80/tcp"
@@ -208,6 +209,8 @@ type Stack struct {
 	Timeline []shoalapi.TimelineEntry `json:",omitempty"`
 	// Stages are those of the latest revision, until it is live.
 	Stages []shoalapi.Stage `json:",omitempty"`
+	// Operations lists the starts, stops, restarts and removals that are under way, or have lately failed.
+	Operations []Operation `json:",omitempty"`
 	// Behind holds the services that run an earlier revision than the latest, with its number.
 	Behind map[string]int `json:",omitempty"`
 	// Changed names the services that were changed by hand since their revision.
@@ -227,6 +230,15 @@ type Stack struct {
 	Parent   string         `json:",omitempty"`
 	Previews []StackPreview `json:",omitempty"`
 	Can      []string
+}
+
+// Operation describes a [cluster.Operation].
+type Operation struct {
+	Action    cluster.OperationAction
+	CreatedAt time.Time
+	HasFailed bool `json:",omitempty"`
+	// Failure says why. Viewers do not get it.
+	Failure string `json:",omitempty"`
 }
 
 // VariableRow describes a stored variable, without its value.

@@ -51,11 +51,11 @@ type Frame struct {
 
 // Input holds an action's arguments. Each field names the actions that read it.
 type Input struct {
-	// Target is the name or ID of a service (scale, restart, image, rollback, promote, run), a stack (deploy,
-	// rollback-stack, remove-stack), a node (drain, activate, label), a secret or config (rotate-secret,
-	// rotate-config), a silence (unsilence), a rule (remove-rule), a receiver (test-receiver, remove-receiver), an
-	// account (invite, reset, grant, logout, reset-factor, remove-account), a token (remove-token) or a volume
-	// (back-up-volume, restore-volume).
+	// Target is the name or ID of a service (scale, start, stop, restart, remove, image, rollback, promote, run), a stack
+	// (deploy, remove-variables, end-restriction, and the actions that end in "-stack"), a node (drain, activate,
+	// label), a secret or config (rotate-secret, remove-secret, rotate-config), a silence (unsilence), a rule
+	// (remove-rule), a receiver (test-receiver, remove-receiver), an account (invite, reset, grant, logout,
+	// reset-factor, remove-account), a token (remove-token) or a volume (back-up-volume, restore-volume).
 	Target string
 	// Basis is that of the preview that the user confirmed. The actions on alerts and accounts need none. For
 	// promote it is the StartedAt of the [Trial] that the user saw.
@@ -81,6 +81,8 @@ type Input struct {
 	Allow   []string `json:",omitempty"`
 	Commit  string   `json:",omitempty"` // sync-stack: the commit that Allow is for
 	Protect bool     `json:",omitempty"` // protect-stack
+
+	Restriction string `json:",omitempty"` // end-restriction: the name of a [shoalapi.KeptRestriction]
 
 	// Page and Addresses are for begin-maintenance. Without Page, that of the last maintenance stays.
 	Page      *string `json:",omitempty"`
@@ -118,6 +120,8 @@ type Preview struct {
 	Basis    string // identifies the changes and the state that they start from
 	// Findings are those of the plan. Input.Allow must have the value of each question and refusal that has one.
 	Findings []shoalapi.PlanFinding `json:",omitempty"`
+	// Stages are those of a [shoalapi.OperationPlan]. Changes describes the same steps.
+	Stages [][]cluster.OperationStep `json:",omitempty"`
 	// OpenDatabases lists the ports that the change opens to anyone, unless Input.LoopbackPorts names them.
 	OpenDatabases []shoalapi.OpenDatabase `json:",omitempty"`
 	// Restore is set for restore-stack and rollback-with-data.
@@ -133,7 +137,7 @@ type RestorePreview struct {
 // Change describes the change to one object.
 type Change struct {
 	Kind   string // stack, service, network, secret, config, volume or node
-	Action string // create, update, rotate, move, restore or remove
+	Action string // create, update, rotate, move, restore, start, stop, restart or remove
 	Name   string
 	Fields []Field
 	Effect string   // such as "3 tasks replaced, 1 at a time"

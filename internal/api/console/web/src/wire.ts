@@ -458,6 +458,7 @@ export interface Input {
   Allow?: string[];
   Commit?: string;
   Protect?: boolean;
+  Restriction?: string;
   Page?: string;
   Addresses?: string;
   LoopbackPorts?: ServicePort[];
@@ -615,6 +616,21 @@ export interface OpenDatabase {
   IsBehindNAT?: boolean;
 }
 
+export interface Operation {
+  Action: string;
+  CreatedAt: string;
+  HasFailed?: boolean;
+  Failure?: string;
+}
+
+export interface OperationStep {
+  Action: string;
+  Object: string;
+  Name: string;
+  ID?: string;
+  Replicas?: number;
+}
+
 export interface Outcome {
   Message: string;
   Revocation?: Revocation;
@@ -674,6 +690,7 @@ export interface Preview {
   Warnings?: string[] | null;
   Basis: string;
   Findings?: PlanFinding[];
+  Stages?: OperationStep[][];
   OpenDatabases?: OpenDatabase[];
   Restore?: RestorePreview;
 }
@@ -803,6 +820,7 @@ export interface Service {
   Stack: string;
   Mode: string;
   State: string;
+  IsStopped?: boolean;
   Running: number;
   Desired: number;
   Image: string;
@@ -854,6 +872,7 @@ export interface ServiceRow {
   Stack: string;
   Mode: string;
   State: string;
+  IsStopped?: boolean;
   Running: number;
   Desired: number;
   Image: string;
@@ -958,6 +977,7 @@ export interface Stack {
   Reminders?: string[];
   Timeline?: TimelineEntry[];
   Stages?: Stage[];
+  Operations?: Operation[];
   Behind?: Record<string, number>;
   Changed?: string[];
   Follow?: Follow;

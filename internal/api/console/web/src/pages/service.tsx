@@ -11,12 +11,18 @@ import { useMetrics } from "../parts/range";
 import { RequestsSection } from "../parts/requests";
 import { countRestarts, PortAddress, SiteLink } from "../parts/services";
 import { Tasks } from "../parts/tasks";
-import { link } from "../router";
+import { link, navigate } from "../router";
 import type { Service, ServiceRow } from "../wire";
 
-/** Returns the actions that suit a service's mode. The rollback is the last. */
-export function serviceActions({ Name, Mode, Desired, Image }: ServiceRow): Action[] {
-  const action = (name: string, verb: string): Action => ({ name, verb, title: `${verb} ${Name}`, target: Name });
+/** Returns the actions that suit a service's mode and state. */
+export function serviceActions({ Name, Stack, Mode, Desired, Image, IsStopped }: ServiceRow): Action[] {
+  const action = (name: string, verb: string): Action => ({
+    name,
+    verb,
+    title: `${verb} ${Name}`,
+    target: Name,
+    stack: Stack,
+  });
   const scale: Action = {
     ...action("scale", "Scale"),
     fields: <Field label="Replicas" name="replicas" type="number" min={0} required defaultValue={String(Desired)} />,
@@ -29,8 +35,20 @@ export function serviceActions({ Name, Mode, Desired, Image }: ServiceRow): Acti
     read: (values) => ({ Image: values.image.trim() }),
   };
 
-  const start = Mode.endsWith("-job") ? action("run", "Run") : action("restart", "Restart");
-  return [...(Mode === "replicated" ? [scale] : []), start, image, action("rollback", "Roll back")];
+  const remove: Action = { ...action("remove", "Remove"), danger: true, onDone: () => navigate(link("stack", Stack)) };
+
+  const isJob = Mode.endsWith("-job");
+  const isReplicated = Mode === "replicated";
+  return [
+    isReplicated && scale,
+    isJob && action("run", "Run"),
+    Stack && IsStopped && action("start", "Start"),
+    !isJob && !IsStopped && action("restart", "Restart"),
+    Stack && isReplicated && !IsStopped && { ...action("stop", "Stop"), danger: true },
+    image,
+    action("rollback", "Roll back"),
+    Stack && remove,
+  ].filter((action) => typeof action === "object");
 }
 
 export function stackCrumbs(stack: string): string[][] {
@@ -67,7 +85,7 @@ function Content({ service: s }: { service: Service }) {
 
   // During a trial, the rollback stands beside the promotion.
   const actions = serviceActions(s);
-  const rollback = actions.at(-1)!;
+  const rollback = actions.find((action) => action.name === "rollback")!;
 
   return (
     <Page

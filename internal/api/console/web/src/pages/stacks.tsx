@@ -9,6 +9,7 @@ import { Diff } from "../parts/diff";
 import { FollowSection } from "../parts/follow";
 import { FormDialog, TextField } from "../parts/form";
 import { MaintenanceButton, MaintenanceNotice } from "../parts/maintenance";
+import { KeptSection, OperationNotices, stackOperations } from "../parts/operations";
 import { perform } from "../parts/perform";
 import { PolicySection } from "../parts/policy";
 import { PreviewsSection } from "../parts/previews";
@@ -18,7 +19,7 @@ import { RolloutSection } from "../parts/rollout";
 import { Services } from "../parts/services";
 import { type Column, Table } from "../parts/table";
 import { VariablesSection } from "../parts/variables";
-import { link, navigate, useParams } from "../router";
+import { link, useParams } from "../router";
 import type { File as TextFile, Overview, ServiceRow, Stack, StackState } from "../wire";
 import { NewStackButton } from "./overview";
 import { AddressesSection } from "./sites";
@@ -105,6 +106,7 @@ export function StacksPage() {
             rowKey={(s) => s.name}
             empty={empty}
           />
+          <KeptSection />
         </Page>
       )}
     </Loaded>
@@ -199,14 +201,6 @@ function StackDetails({ stack }: { stack: Stack }) {
   const { Name, Can } = stack;
   const services = Object.values(stack.Services ?? {});
   const canBeProtected = stack.IsProtected || (!stack.Parent && services.length > 0);
-  const remove: Action = {
-    name: "remove-stack",
-    verb: "Remove",
-    title: "Remove " + Name + (stack.Parent ? " with its volumes" : ""),
-    target: Name,
-    danger: true,
-    onDone: () => navigate(link("stacks")),
-  };
   const actions = (
     <>
       <a class="button" href={link("logs", "", { q: "stack:" + Name })}>
@@ -217,7 +211,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       </a>
       <MaintenanceButton stack={stack} />
       {Can?.includes("protect-stack") && canBeProtected && <ProtectButton {...stack} />}
-      {!stack.IsProtected && <ActionButtons actions={[remove]} can={Can} />}
+      <ActionButtons actions={stackOperations(stack)} can={Can} />
       {Can?.includes("deploy") && (
         <a class="button primary" href={link("edit", Name)}>
           Edit
@@ -242,6 +236,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       actions={actions}
     >
       <Problems list={stack.Problems} />
+      <OperationNotices {...stack} />
       <MaintenanceNotice stack={stack} />
       <RestoreNotices {...stack} />
       <RolloutSection stack={stack} />

@@ -100,7 +100,7 @@ export function usePlan(action: string) {
 }
 
 function ChangeItem({ change }: { change: Change }) {
-  const tone = { create: "good", remove: "critical" }[change.Action] ?? "busy";
+  const tone = { create: "good", start: "good", stop: "warning", remove: "critical" }[change.Action] ?? "busy";
   return (
     <li>
       <p>
