@@ -68,8 +68,10 @@ func PlanFormerServices(
 }
 
 // trackDoors does for a request about a single service what a deploy does for a whole stack: it refuses an operator a
-// wider bind address than the stack had, and remembers what the stack loses. tx includes the change.
-func trackDoors(ctx context.Context, tx *store.Tx, e store.Event) error {
+// wider bind address than the stack had, and remembers what the stack loses. tx includes the changes, of which there
+// are several only if services of one stack are removed together.
+func trackDoors(ctx context.Context, tx *store.Tx, changes []store.Event) error {
+	e := changes[0]
 	old, _ := e.Old.(*cluster.Service)
 	s, _ := e.New.(*cluster.Service)
 	if old != nil && s != nil && cluster.ExposureOf(&old.Spec).Digest() == cluster.ExposureOf(&s.Spec).Digest() {
@@ -88,8 +90,10 @@ func trackDoors(ctx context.Context, tx *store.Tx, e store.Event) error {
 
 	before, after := StackSpecs(tx.Snapshot, stackName), StackSpecs(tx.Snapshot, stackName)
 	delete(before, name)
-	if old != nil {
-		before[name] = old.Spec
+	for _, change := range changes {
+		if old, existed := change.Old.(*cluster.Service); existed {
+			before[old.Spec.Name] = old.Spec
+		}
 	}
 
 	if _, isFenced := fencedPerson(ctx); isFenced {

@@ -132,8 +132,9 @@ func (m *Manager) updateAndWarn(ctx context.Context, fn func(*store.Tx) error) (
 			return err
 		}
 
-		if i := slices.IndexFunc(events, func(e store.Event) bool { return e.Kind == cluster.KindService }); i >= 0 {
-			return trackDoors(ctx, tx, events[i])
+		isOther := func(e store.Event) bool { return e.Kind != cluster.KindService }
+		if changes := slices.DeleteFunc(slices.Clone(events), isOther); len(changes) > 0 {
+			return trackDoors(ctx, tx, changes)
 		}
 		return nil
 	})

@@ -20,22 +20,29 @@ const maxGuardsSize = 256 << 10
 //
 // Docker's client cannot show a warning for a removal, and a refusal would break `docker stack rm`.
 func (m *Manager) trackGuards(tx *store.Tx) error {
-	edge, exists := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID)
-	if !exists {
+	if _, exists := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID); !exists {
 		return nil
 	}
 
-	events := tx.Events()
-	i := slices.IndexFunc(events, changesExposure)
-	if i < 0 {
-		return nil
+	for _, e := range tx.Events() {
+		if !changesExposure(e) {
+			continue
+		}
+		if err := m.trackGuardsOfChange(tx, e); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+func (m *Manager) trackGuardsOfChange(tx *store.Tx, e store.Event) error {
+	edge, _ := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID)
 
 	var networks []string
 	guards := edge.RemovedGuards
-	old, existed := events[i].Old.(*cluster.Service)
+	old, existed := e.Old.(*cluster.Service)
 	mayLoseBalancer := existed && old.WantsEdge()
-	if events[i].New == nil && !m.isDeploy {
+	if e.New == nil && !m.isDeploy {
 		if g, isGuard := doors.DescribeGuard(&old.Spec); isGuard {
 			guards, networks = append(slices.Clone(guards), g), cluster.SwarmNetworkIDs(&old.Spec.TaskTemplate)
 		}

@@ -396,14 +396,15 @@ func portProtocol(p swarm.PortConfig) string {
 
 // RemoveService removes a service and releases its name and ports. The planners stop its tasks.
 func (c *Control) RemoveService(ctx context.Context, ref string) error {
-	return c.RemoveServiceAfter(ctx, ref, func(*store.Tx, *cluster.Service) error { return nil })
+	return c.RemoveServicesAfter(ctx, []string{ref}, func(*store.Tx, []*cluster.Service) error { return nil })
 }
 
-// RemoveServiceAfter is [Control.RemoveService], and calls prepare first, in the same transaction.
-func (c *Control) RemoveServiceAfter(
+// RemoveServicesAfter is [Control.RemoveService] for one service, or for several of one stack. It calls prepare first,
+// in the same transaction.
+func (c *Control) RemoveServicesAfter(
 	ctx context.Context,
-	ref string,
-	prepare func(*store.Tx, *cluster.Service) error,
+	refs []string,
+	prepare func(*store.Tx, []*cluster.Service) error,
 ) error {
 	m, err := c.ActiveManager()
 	if err != nil {
@@ -411,35 +412,44 @@ func (c *Control) RemoveServiceAfter(
 	}
 
 	return m.updateUnlessProtected(ctx, func(tx *store.Tx) error {
-		s, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
-		if err != nil {
-			return err
-		}
-
-		if err := prepare(tx, s); err != nil {
-			return err
-		}
-
-		for _, change := range hold.OnRemoval(tx.Snapshot, s, m.Store.Now()) {
-			tx.Write(change)
-		}
-
-		tx.Write(store.Delete(s))
-		if auth, ok := store.Get[*cluster.Credentials](tx.Snapshot, s.ID); ok {
-			tx.Write(store.Delete(auth))
-		}
-
-		ids := []string{cluster.ClaimName(cluster.KindService, s.Spec.Name)}
-		for _, p := range slices.Concat(endpointSpec(s.Spec).Ports, s.Endpoint.Ports) {
-			ids = append(ids, cluster.ClaimPort(portProtocol(p), p.PublishedPort))
-		}
-
-		for _, id := range ids {
-			if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == s.ID {
-				tx.Write(store.Delete(cl))
+		var services []*cluster.Service
+		for _, ref := range refs {
+			s, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
+			if err != nil {
+				return err
 			}
+			services = append(services, s)
 		}
 
+		if err := prepare(tx, services); err != nil {
+			return err
+		}
+		for _, s := range services {
+			deleteService(tx, s, m.Store.Now())
+		}
 		return nil
 	})
+}
+
+// deleteService deletes a service with its credentials, and releases its name and ports.
+func deleteService(tx *store.Tx, s *cluster.Service, now time.Time) {
+	for _, change := range hold.OnRemoval(tx.Snapshot, s, now) {
+		tx.Write(change)
+	}
+
+	tx.Write(store.Delete(s))
+	if auth, ok := store.Get[*cluster.Credentials](tx.Snapshot, s.ID); ok {
+		tx.Write(store.Delete(auth))
+	}
+
+	ids := []string{cluster.ClaimName(cluster.KindService, s.Spec.Name)}
+	for _, p := range slices.Concat(endpointSpec(s.Spec).Ports, s.Endpoint.Ports) {
+		ids = append(ids, cluster.ClaimPort(portProtocol(p), p.PublishedPort))
+	}
+
+	for _, id := range ids {
+		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == s.ID {
+			tx.Write(store.Delete(cl))
+		}
+	}
 }

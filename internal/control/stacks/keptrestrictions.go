@@ -37,12 +37,12 @@ const (
 )
 
 // keepRestrictionsOf brings a stack's kept restrictions up to date with a service that is about to be removed.
-func keepRestrictionsOf(snap *store.Snapshot, stack *cluster.Stack, s *cluster.Service) {
-	name, found := s.Spec.Name, findHandChangesOf(snap, stack)
+func keepRestrictionsOf(stack *cluster.Stack, s *cluster.Service, found *handChanges) {
+	name := s.Spec.Name
 	known := found.services[name]
 
 	// Docker's client makes no revision, so a restriction that its service has got does not show as a change by hand.
-	others := slices.DeleteFunc(stack.HandRestrictions, func(r cluster.HandRestriction) bool {
+	others := slices.DeleteFunc(slices.Clone(stack.HandRestrictions), func(r cluster.HandRestriction) bool {
 		return r.Service == name && (known.Deployed != nil || byhand.Kept(r).IsLiftedBy(&s.Spec))
 	})
 	stack.HandRestrictions = slices.Concat(others, byhand.ListKept(known, found.changes[name]))
@@ -55,7 +55,7 @@ func keepRestrictionsOf(snap *store.Snapshot, stack *cluster.Stack, s *cluster.S
 		}
 		return isOpenIn(&s.Spec) && (known.Deployed == nil || isOpenIn(known.Deployed))
 	}
-	stack.LoopbackPorts = distinctLoopbackPorts(slices.DeleteFunc(listLoopbackPorts(snap, stack.ID), isOverruled))
+	stack.LoopbackPorts = distinctLoopbackPorts(slices.DeleteFunc(slices.Clone(stack.LoopbackPorts), isOverruled))
 }
 
 // checkRoomToKeep refuses a stack's next record if its kept restrictions exceed a bound. Dropping the oldest instead

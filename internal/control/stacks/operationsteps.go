@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -183,7 +184,17 @@ func (d draft) makeSteps(ctx context.Context, op *cluster.Operation, steps []clu
 	requests := d
 	requests.Control, requests.m = d.WithChecksOfRequests(d.m)
 
-	for _, step := range steps {
+	for len(steps) > 0 {
+		// Each removal compares the whole stack with its revision, so services go together.
+		if ids := listServiceRemovals(steps); len(ids) > 0 {
+			if err := requests.removeAsPlanned(ctx, ids); err != nil {
+				return err
+			}
+			op.Made, steps = op.Made+len(ids), steps[len(ids):]
+			continue
+		}
+
+		step := steps[0]
 		err := requests.makeStep(ctx, op.Stack, step)
 		isObject := step.Object == cluster.KindSecret || step.Object == cluster.KindConfig ||
 			step.Object == cluster.KindNetwork
@@ -194,9 +205,32 @@ func (d draft) makeSteps(ctx context.Context, op *cluster.Operation, steps []clu
 		case len(op.Errors) < maxOperationErrors:
 			op.Errors = append(op.Errors, shorten(failedTo("remove "+string(step.Object), step.Name, err).Error()))
 		}
-		op.Made++
+		op.Made, steps = op.Made+1, steps[1:]
 	}
 	return nil
+}
+
+// listServiceRemovals returns the IDs of the services that the first steps remove.
+func listServiceRemovals(steps []cluster.OperationStep) (ids []string) {
+	for _, step := range steps {
+		if step.Action != cluster.OperationRemove || step.Object != cluster.KindService {
+			break
+		}
+		ids = append(ids, step.ID)
+	}
+	return ids
+}
+
+// removeAsPlanned removes those of a stack's services that still exist.
+func (d draft) removeAsPlanned(ctx context.Context, ids []string) error {
+	existing := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+		_, exists := store.Get[*cluster.Service](d.snapshot(), id)
+		return !exists
+	})
+	if len(existing) == 0 {
+		return nil
+	}
+	return New(d.Control).removeAndRecord(ctx, existing, true)
 }
 
 func (d draft) makeStep(ctx context.Context, stack string, step cluster.OperationStep) error {
@@ -220,8 +254,6 @@ func (d draft) makeStep(ctx context.Context, stack string, step cluster.Operatio
 		return requests.Unfollow(ctx, stack)
 	case cluster.KindPreview:
 		return requests.EndPreview(ctx, stack)
-	case cluster.KindService:
-		return requests.RemoveServiceAsPlanned(ctx, step.ID)
 	case cluster.KindSecret:
 		return d.RemoveSecret(ctx, step.ID)
 	case cluster.KindConfig:
@@ -261,9 +293,12 @@ func (d draft) operateService(ctx context.Context, step cluster.OperationStep) e
 // removeRevisions removes a stack's revisions, which ends its rollout, and the services that the rollout has created
 // since the removal's plan.
 func (d draft) removeRevisions(ctx context.Context, stack string) (err error) {
+	var ids []string
 	for _, s := range d.snapshot().StackServices(stack) {
-		err = cmp.Or(err, New(d.Control).RemoveServiceAsPlanned(ctx, s.ID))
+		ids = append(ids, s.ID)
 	}
+
+	err = d.removeAsPlanned(ctx, ids)
 	for _, config := range d.snapshot().Revisions(stack) {
 		err = cmp.Or(err, d.RemoveConfig(ctx, config.ID))
 	}

@@ -16,36 +16,47 @@ import (
 // RemoveService removes a service, and keeps what was closed by hand for its successor. If the service should be
 // running, its stack counts as down until the next deploy.
 func (c *Controller) RemoveService(ctx context.Context, ref string) error {
-	return c.removeAndRecord(ctx, ref, false)
+	return c.removeAndRecord(ctx, []string{ref}, false)
 }
 
 // RemoveServiceAsPlanned is [Controller.RemoveService] for a stack that is meant to run without the service.
 func (c *Controller) RemoveServiceAsPlanned(ctx context.Context, ref string) error {
-	return c.removeAndRecord(ctx, ref, true)
+	return c.removeAndRecord(ctx, []string{ref}, true)
 }
 
-func (c *Controller) removeAndRecord(ctx context.Context, ref string, isPlanned bool) error {
+// removeAndRecord removes one service, or several of one stack.
+func (c *Controller) removeAndRecord(ctx context.Context, refs []string, isPlanned bool) error {
 	m, err := c.control.ActiveManager()
 	if err != nil {
 		return err
 	}
 
-	return c.control.RemoveServiceAfter(ctx, ref, func(tx *store.Tx, s *cluster.Service) error {
-		old := tx.StackOf(s)
+	return c.control.RemoveServicesAfter(ctx, refs, func(tx *store.Tx, services []*cluster.Service) error {
+		old := tx.StackOf(services[0])
 		if old == nil || tx.Preview(old.ID) != nil {
 			return nil
 		}
 
 		stack := old.Clone().(*cluster.Stack)
-		keepRestrictionsOf(tx.Snapshot, stack, s)
-		if !reflect.DeepEqual(stack, old) {
-			if err := checkRoomToKeep(ctx, tx.Snapshot, stack); err != nil {
-				return fmt.Errorf("service %s was restricted by hand, but %w", s.Spec.Name, err)
+		found := findHandChangesOf(tx.Snapshot, old)
+		stack.LoopbackPorts = listLoopbackPorts(tx.Snapshot, stack.ID)
+
+		var missed []string
+		for _, s := range services {
+			before := *stack
+			keepRestrictionsOf(stack, s, found)
+			if !reflect.DeepEqual(stack, &before) {
+				if err := checkRoomToKeep(ctx, tx.Snapshot, stack); err != nil {
+					return fmt.Errorf("service %s was restricted by hand, but %w", s.Spec.Name, err)
+				}
+			}
+
+			if !isPlanned && shouldRun(tx.Snapshot, s, m.Store.Now()) {
+				missed = append(missed, s.Spec.Name)
 			}
 		}
 
-		isMissed := !isPlanned && shouldRun(tx.Snapshot, s, m.Store.Now())
-		stack.Missed = listMissed(tx.Snapshot, stack, s.Spec.Name, isMissed)
+		stack.Missed = listMissed(found, missed)
 		if !reflect.DeepEqual(stack, old) {
 			tx.Write(store.PutSpec(stack))
 		}
@@ -61,12 +72,12 @@ func shouldRun(snap *store.Snapshot, s *cluster.Service, now time.Time) bool {
 	return status.Assess(snap, s, now, status.Signals{}, status.ForPeople).Verdict.State != shoalapi.StateDone
 }
 
-// listMissed returns a stack's [cluster.Stack.Missed] after the removal of a service. It drops the names that no longer
-// count, so that the list stays within the services of a revision.
-func listMissed(snap *store.Snapshot, stack *cluster.Stack, removed string, isMissed bool) (names []string) {
-	for name, known := range findHandChangesOf(snap, stack).services {
-		wasMissed := known.Live == nil && slices.Contains(stack.Missed, name)
-		if wasMissed || (isMissed && name == removed && known.Deployed != nil) {
+// listMissed returns a stack's [cluster.Stack.Missed] after the removal of services that should be running. It drops the
+// names that no longer count, so that the list stays within the services of a revision.
+func listMissed(found *handChanges, removed []string) (names []string) {
+	for name, known := range found.services {
+		wasMissed := known.Live == nil && slices.Contains(found.stack.Missed, name)
+		if wasMissed || (slices.Contains(removed, name) && known.Deployed != nil) {
 			names = addSorted(names, name)
 		}
 	}

@@ -17,6 +17,11 @@
 // A rollout with new images may begin with a preparation (pullplan.go). No service changes until the leader has had
 // nodes pull them (prepare.go, pull.go), and a pull that fails ends the revision.
 //
+// # Start, stop, restart and remove
+//
+// [Controller.Operate] has package operation plan these, tries the steps on a copy, and stores the plan with its first
+// stage (operations.go, operationsteps.go). [Controller.RunOperations] makes the others (operationjob.go). See ADR 162.
+//
 // # Changes by hand
 //
 // Before the rehearsal, a submission gets the changes by hand that its command keeps, by the table of package byhand
