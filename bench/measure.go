@@ -76,6 +76,7 @@ func measurements() []measurement {
 		{"stack", 3, 3, nil, measureStack},
 		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"deploy", 3, 3, prepareDeploy, measureChange},
+		{"operations", 1, 1, nil, measureOperations},
 		{"guestbook", 1, 1, prepareGuestbook, measureGuestbook},
 		{"waking", 1, 1, prepareWaking, measureWaking},
 		{"waking the guestbook", 1, 1, prepareWakingGuestbook, measureWakingGuestbook},
@@ -119,6 +120,8 @@ func (m measurement) selectSides(all []Side) []Side {
 		all = slices.DeleteFunc(all, func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
 	case "following", "ssh": // neither Docker nor an older Shoal has these
 		return all[:1]
+	case "operations": // Docker has no Compose commands for a swarm
+		all = slices.DeleteFunc(all, func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
 	case "listener": // compares two ways into this version
 		return all[:1]
 	case "containers", "phases", "start 1", "start 10", "update", "anywhere":
