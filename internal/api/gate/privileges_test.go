@@ -87,7 +87,7 @@ var pathsWithoutEntry = strings.Fields(`
 	/follows/{id}/sync /images /networks/create /networks/{id} /previews /previews/{id} /secrets/create
 	/secrets/{id} /secrets/{id}/rotate /secrets/{id}/update /services/create /services/{id} /services/{id}/commands
 	/services/{id}/promote /services/{id}/rebalance /services/{id}/run /services/{id}/update
-	/stacks/{id}/maintenance /stacks/{id}/sleep /stacks/{id}/wake
+	/stacks/{id}/maintenance /stacks/{id}/operations /stacks/{id}/sleep /stacks/{id}/wake
 	/stacks/{id}/protection /stacks/{id}/restore /stacks/{id}/revisions /stacks/{id}/rollback /stacks/{id}/variables`)
 
 // give adds settings to a service and its tasks, and returns one of its replicas.

@@ -25,9 +25,6 @@ const (
 	AllowNoCheckpoint = "no-checkpoint" // a deploy goes on although its checkpoint has failed
 )
 
-// SecondWriterRisk ends the text of a loss in which two stacks write to the same data.
-const SecondWriterRisk = "which can corrupt the data"
-
 // LossKinds lists what a [Submission] or a [Rollback] can allow.
 var LossKinds = []string{
 	AllowData, AllowRoutes, AllowInputs, AllowSecrets, AllowRestrictions, AllowOrigin, AllowEmptyValues, AllowNewPaths,

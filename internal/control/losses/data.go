@@ -210,7 +210,7 @@ func findNeighborWriters(s *service, target string, neighbors ...*service) (foun
 		found = append(found, Loss{
 			Code:   chooseCode(code, n.isProtected),
 			Kind:   shoalapi.AllowData,
-			Text:   fmt.Sprintf("%s would write to %s beside %s, %s", s.name, l, n.name, shoalapi.SecondWriterRisk),
+			Text:   fmt.Sprintf("%s would write to %s beside %s, which can corrupt the data", s.name, l, n.name),
 			Advice: "if both are one project, name its stack with -p; otherwise give this one its own data",
 		})
 	}

@@ -109,5 +109,5 @@ func preflight(
 	return plan, c, err
 }
 
-// ProtectionGuide ends a refusal that a stack's protection causes.
-const ProtectionGuide = "Guide: shoal docs protect"
+// protectionGuide ends a refusal that a stack's protection causes.
+const protectionGuide = "Guide: shoal docs protect"

@@ -17,12 +17,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/docker/cli/cli/command"
-
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // session is how one deploy reaches the swarm and the user. Nothing else may use cli meanwhile.
@@ -64,14 +60,4 @@ func start(ctx context.Context, cli *dryrun.Cli, opts Options) (Project, Submitt
 
 	submitted, err := Submit(ctx, planned)
 	return project, submitted, err
-}
-
-// Inspect returns a stack's state and history.
-func Inspect(ctx context.Context, cli command.Cli, name string) (shoalapi.Stack, error) {
-	return observe.Inspect(ctx, cli, name)
-}
-
-// TakeSurvey returns a stack's state and history, with its services and their tasks.
-func TakeSurvey(ctx context.Context, cli command.Cli, name string) (*observe.Survey, error) {
-	return observe.TakeSurvey(ctx, cli, name)
 }

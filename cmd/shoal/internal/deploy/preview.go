@@ -37,8 +37,8 @@ func FetchPreview(ctx context.Context, cli command.Cli, stack string) (p shoalap
 // isAbsent reports whether an error of [FetchPreview] means that the user sees no such preview.
 func isAbsent(err error) bool { return errdefs.IsNotFound(err) || errdefs.IsPermissionDenied(err) }
 
-// EndPreview makes the swarm remove a preview, with its volumes.
-func EndPreview(ctx context.Context, cli command.Cli, stack string) error {
+// endPreview makes the swarm remove a preview, with its volumes.
+func endPreview(ctx context.Context, cli command.Cli, stack string) error {
 	return daemon.SendJSON(ctx, cli, http.MethodDelete, shoalapi.PathPreview.For(stack), nil, nil)
 }
 
@@ -62,8 +62,8 @@ func awaitPreview(ctx context.Context, cli command.Cli, stack string, states ...
 	return p, err
 }
 
-// AwaitPreviewEnd waits until the swarm has removed a preview that is ending.
-func AwaitPreviewEnd(ctx context.Context, cli command.Cli, stack string, timeout time.Duration) error {
+// awaitPreviewEnd waits until the swarm has removed a preview that is ending.
+func awaitPreviewEnd(ctx context.Context, cli command.Cli, stack string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
 		fmt.Errorf("preview %s is still being removed after %s: see 'shoal stack ls'", stack, timeout))
 	defer cancel()
@@ -89,7 +89,7 @@ func openPreview(ctx context.Context, s session, opts Options) (_ Options, isNew
 	old, err := FetchPreview(ctx, s.cli, opts.Stack)
 	isNew = errdefs.IsNotFound(err) || !old.KeepsVolumes()
 	if old.State == cluster.PreviewEnding && !s.isDryRun {
-		if err := AwaitPreviewEnd(ctx, s.cli, old.ID, opts.Timeout); err != nil {
+		if err := awaitPreviewEnd(ctx, s.cli, old.ID, opts.Timeout); err != nil {
 			return opts, false, err
 		}
 	}
@@ -197,7 +197,7 @@ func (p Project) dropPreview(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), daemon.MaxSilence)
 	defer cancel()
 
-	if err := EndPreview(ctx, p.cli, p.opts.preview().ID); err != nil && !errdefs.IsNotFound(err) {
+	if err := endPreview(ctx, p.cli, p.opts.preview().ID); err != nil && !errdefs.IsNotFound(err) {
 		p.out.Warnf("%s stays until its time ends, or 'shoal stack rm %[1]s': %v", p.opts.preview().ID, err)
 	}
 }

@@ -187,7 +187,7 @@ func checkParent(ctx context.Context, s session, name string, opts Options) (los
 			flag = "--prune"
 		}
 		return false, fmt.Errorf("stack %s is protected, and would refuse this release.\nIf you mean it, add %s\n%s",
-			name, flag, ProtectionGuide)
+			name, flag, protectionGuide)
 	}
 	return losesData, nil
 }

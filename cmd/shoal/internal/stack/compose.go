@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -290,7 +290,7 @@ func (p *project) areDone(ctx context.Context, names []string) bool {
 		return false
 	}
 
-	survey, err := deploy.TakeSurvey(ctx, p.cli.Cli, p.name)
+	survey, err := observe.TakeSurvey(ctx, p.cli.Cli, p.name)
 	return err == nil && !slices.ContainsFunc(services, func(s swarm.Service) bool { return !survey.IsDone(s.Spec.Name) })
 }
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/moby/moby/client"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -47,7 +47,7 @@ func (p *project) describeFolder(ctx context.Context) (*shoalapi.FolderFacts, er
 
 	envFiles := latest.Variables.EnvFiles
 	if p.files.EnvFiles == nil {
-		state, err := deploy.Inspect(ctx, p.cli, p.name)
+		state, err := observe.Inspect(ctx, p.cli, p.name)
 		if err != nil {
 			return nil, err
 		}

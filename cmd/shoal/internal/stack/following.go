@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -41,7 +41,7 @@ func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
 				}
 
 				// Without the stack, the output only lacks one line.
-				stack, _ := deploy.Inspect(cmd.Context(), dockerCLI, f.Stack)
+				stack, _ := observe.Inspect(cmd.Context(), dockerCLI, f.Stack)
 				return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 					printFollowing(w, f, stack)
 					printAttempts(w, f)

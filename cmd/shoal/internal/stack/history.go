@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -44,7 +44,7 @@ its builds. Shoal keeps the logs of the last ten attempts, also of failed ones.`
 				return showFiles(cmd.Context(), dockerCLI, args[0], show)
 			}
 
-			stack, err := deploy.Inspect(cmd.Context(), dockerCLI, args[0])
+			stack, err := observe.Inspect(cmd.Context(), dockerCLI, args[0])
 			if err == nil || errdefs.IsNotFound(err) {
 				defer noteFailedCommits(cmd.Context(), dockerCLI, args[0])
 			}

@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -63,7 +62,7 @@ empties --page and --allow.`,
 			}
 
 			fmt.Fprintf(dockerCLI.Out(), "Stack %s is in maintenance.\n", args[0])
-			stack, _ := deploy.Inspect(cmd.Context(), dockerCLI, args[0]) // the maintenance has begun in any case
+			stack, _ := observe.Inspect(cmd.Context(), dockerCLI, args[0]) // the maintenance has begun in any case
 			fmt.Fprint(dockerCLI.Out(), observe.DescribeMaintenance(args[0], state, stack.Services))
 			return nil
 		},

@@ -15,7 +15,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -53,7 +53,7 @@ func (o operator) send(ctx context.Context, r shoalapi.OperationRequest) (plan s
 	refused := daemon.FindingsOf(err)
 	advisesDeploy := func(f shoalapi.PlanFinding) bool { return f.Remedy.Action == shoalapi.ActionDeploy }
 	if slices.ContainsFunc(slices.Concat(plan.Findings, refused), advisesDeploy) {
-		_, _ = deploy.Inspect(ctx, o.cli, o.stack) // it tells the advice which files the stack was deployed from
+		_, _ = observe.Inspect(ctx, o.cli, o.stack) // it tells the advice which files the stack was deployed from
 	}
 
 	if len(refused) > 0 {

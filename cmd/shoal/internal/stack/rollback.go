@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -149,7 +150,7 @@ Compose file, use 'stack plan'.
 The exit code is 0 if nothing has changed, and 2 if something has.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			stack, err := deploy.Inspect(cmd.Context(), dockerCLI, args[0])
+			stack, err := observe.Inspect(cmd.Context(), dockerCLI, args[0])
 			if len(stack.Revisions) == 0 || err != nil {
 				return cmp.Or(err, deployed.NoRevisionsError(args[0]))
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -81,7 +81,7 @@ func wake(ctx context.Context, dockerCLI command.Cli, name string, isForced bool
 		return err
 	}
 
-	stack, err := deploy.TakeSurvey(ctx, dockerCLI, name)
+	stack, err := observe.TakeSurvey(ctx, dockerCLI, name)
 	if err != nil {
 		return err
 	}

@@ -1,5 +1,5 @@
 // Package stack has the commands for stacks: `deploy`, `compose`, and what Shoal adds to Docker's `stack`. They turn
-// flags into the options of package deploy, which does the work. So does the child through which a manager deploys for
+// flags into the options of package deploy, or into an operation of the leader (operations.go). So does the child through which a manager deploys for
 // Git and for the console (child.go).
 package stack
 

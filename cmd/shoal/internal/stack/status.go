@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
@@ -42,7 +41,7 @@ the exit code.`,
 			ctx, staleWarning := daemon.RecordStale(ctx)
 
 			report.Stack = args[0]
-			survey, err := deploy.TakeSurvey(ctx, dockerCLI, args[0])
+			survey, err := observe.TakeSurvey(ctx, dockerCLI, args[0])
 			if err != nil {
 				return err
 			}

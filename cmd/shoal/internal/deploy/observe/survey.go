@@ -203,56 +203,6 @@ func (s *Survey) IsDone(name string) bool {
 	})
 }
 
-// ListPauses returns the findings about the paused tasks of the named service.
-func (s *Survey) ListPauses(name string) (pauses []cluster.Finding) {
-	for _, service := range s.Services {
-		for _, f := range service.Findings {
-			if service.Name == name && f.Kind == cluster.FindingPaused {
-				pauses = append(pauses, f)
-			}
-		}
-	}
-	return pauses
-}
-
-// HasExited reports whether all tasks of the named service have ended, and its restart policy replaces none of them.
-func (s *Survey) HasExited(name string) bool {
-	service := s.services[name]
-	if service.ServiceStatus == nil || service.ServiceStatus.RunningTasks > 0 {
-		return false
-	}
-
-	hasExited := false
-	for _, t := range s.tasks[service.ID] {
-		isDone := t.Status.State == swarm.TaskStateComplete && !status.RestartsAlways(&service)
-		switch {
-		case t.DesiredState == swarm.TaskStateRemove: // it was scaled away
-		case t.DesiredState == swarm.TaskStateShutdown, isDone:
-			hasExited = true
-		default:
-			return false
-		}
-	}
-	return hasExited
-}
-
-// Meets reports whether a service meets the condition of a dependency. Without a condition, the service must be up.
-func (s *Survey) Meets(service shoalapi.StackService, dependency cluster.Dependency) bool {
-	counts := s.services[service.Name].ServiceStatus
-	if service.State == string(status.Up) {
-		return !dependency.MustComplete() || counts == nil || counts.RunningTasks == 0
-	}
-
-	var started uint64
-	for _, t := range s.tasks[service.ID] {
-		isAlive := t.Status.State == swarm.TaskStateStarting || t.Status.State == swarm.TaskStateRunning
-		if isAlive && t.DesiredState == swarm.TaskStateRunning {
-			started++
-		}
-	}
-	return dependency.Condition == cluster.ServiceStarted && counts != nil && started >= counts.DesiredTasks
-}
-
 func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 	isExplained := slices.ContainsFunc(service.Findings, status.IsCause) && !service.Steps.Held
 	switch v := service.Verdict; {
@@ -288,15 +238,6 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 		notes = append(notes, "changed since it was deployed: see 'shoal stack diff "+s.name+"'")
 	}
 	return notes
-}
-
-// FindOverlapHint returns the lines that follow [Survey.FindCause] if a new task has failed beside the old one, or "".
-func (s *Survey) FindOverlapHint(service shoalapi.StackService) string {
-	hint := status.FindOverlapHint(s.services[service.Name].UpdateStatus)
-	if strings.Contains(s.FindCause(service), hint) {
-		return ""
-	}
-	return progress.Wrap(hint, "")
 }
 
 // FindCause says why a service is not up.
