@@ -110,7 +110,7 @@ func (m *Manager) useImages(
 ) (notices []string, err error) {
 	// An earlier request, or another service of this deploy, may have moved the tag.
 	movedTag := ""
-	if old != nil && HasTasksOlderThanTag(tx.Snapshot, old) {
+	if old != nil && hasTasksOlderThanTag(tx.Snapshot, old) {
 		movedTag = cluster.ImageName(cluster.ImageOf(&old.Spec))
 	}
 
@@ -172,12 +172,12 @@ func describeMovedTag(tag, service string) string {
 		"To only restart: shoal service update --force %[2]s", tag, service, swarmTag)
 }
 
-// HasTasksOlderThanTag reports whether the plain tag of a service has got another image since one of its current tasks
+// hasTasksOlderThanTag reports whether the plain tag of a service has got another image since one of its current tasks
 // was created.
-func HasTasksOlderThanTag(snap *store.Snapshot, s *cluster.Service) bool {
+func hasTasksOlderThanTag(snap *store.Snapshot, s *cluster.Service) bool {
 	tag := cluster.ImageName(cluster.ImageOf(&s.Spec))
 	claim, ok := store.Get[*cluster.Claim](snap, cluster.ClaimName(cluster.KindImage, tag))
-	if !ok || cluster.IsSwarmImage(tag) || !IsRebuiltTag(snap, tag) {
+	if !ok || cluster.IsSwarmImage(tag) || !isRebuiltTag(snap, tag) {
 		return false
 	}
 
@@ -188,7 +188,7 @@ func HasTasksOlderThanTag(snap *store.Snapshot, s *cluster.Service) bool {
 
 // warnOfRebuiltTag returns a warning if a service is rolled back within a plain tag that has meant another image.
 func warnOfRebuiltTag(snap *store.Snapshot, s, old *cluster.Service) []string {
-	if currentImage(s) != currentImage(old) || !IsRebuiltTag(snap, currentImage(s)) {
+	if currentImage(s) != currentImage(old) || !isRebuiltTag(snap, currentImage(s)) {
 		return nil
 	}
 
@@ -197,8 +197,8 @@ func warnOfRebuiltTag(snap *store.Snapshot, s, old *cluster.Service) []string {
 		"To roll builds back, give each its own tag, or use one below %s/.", tag, cluster.SwarmImageHost)}
 }
 
-// IsRebuiltTag reports whether the plain tag of an image that the swarm keeps has meant another image before.
-func IsRebuiltTag(snap *store.Snapshot, image string) bool {
+// isRebuiltTag reports whether the plain tag of an image that the swarm keeps has meant another image before.
+func isRebuiltTag(snap *store.Snapshot, image string) bool {
 	claim, ok := store.Get[*cluster.Claim](snap, cluster.ClaimName(cluster.KindImage, cluster.ImageName(image)))
 	return ok && !claim.UpdatedAt.Equal(claim.CreatedAt)
 }

@@ -143,9 +143,10 @@ func describeStay(before, after *store.Snapshot, id string) (notes []string) {
 	}
 
 	old, existed := store.Get[*cluster.Service](before, id)
-	next := homes.NextTask(s, 1)
-	if homes.Follows(after, next) && homes.DescribeFailover(after, s) == "" &&
-		(!existed || !homes.HasVolumes(&old.Spec.TaskTemplate) || hasAnchor(s) && !hasAnchor(old)) {
+	getsHostFolder := hasAnchor(s) && (!existed || !hasAnchor(old))
+	stopsMoving := existed && !homes.HasVolumes(&old.Spec.TaskTemplate) // of a new service with a volume, that is usual
+	follows := homes.Follows(after, homes.NextTask(s, 1)) && homes.DescribeFailover(after, s) == ""
+	if follows && (getsHostFolder || stopsMoving) {
 		notes = append(notes, homes.DescribeStay(after, s))
 	}
 

@@ -61,7 +61,6 @@ const (
 	PreviewSetting    code = "preview-setting"    // a preview differs from its parent
 	SleepSetting      code = "sleep-setting"      // sleeping affects a service
 	InMaintenance     code = "in-maintenance"     // the stack stays in maintenance
-	UncheckedPages    code = "unchecked-pages"    // a site has no health check
 )
 
 // The codes of what the nodes' volumes mean for a deploy.

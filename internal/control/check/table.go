@@ -111,7 +111,6 @@ var table = map[shoalapi.FindingCode]row{
 	PreviewSetting:    {warning, warning, warning},
 	SleepSetting:      {warning, warning, warning},
 	InMaintenance:     {warning, warning, warning},
-	UncheckedPages:    {note, note, note},
 
 	MissingVolume:        {refusal, refusal, refusal},
 	ForeignVolume:        {refusal, refusal, refusal},

@@ -2,7 +2,6 @@ package dataverdict
 
 import (
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -10,7 +9,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -32,17 +30,14 @@ func newHindrance(singularVerb, pluralVerb, rest string) Hindrance {
 }
 
 // ForeseeNoStartCopy returns why the files of a service that [MayStay] may not go back with a failed release, even if
-// they have a checkpoint and no visitor has come. It is zero if no cause is known.
+// they have a checkpoint and no visitor has come. It is zero if the specs show no cause.
 // servers holds the services of the stack that keep running.
 func ForeseeNoStartCopy(snap *store.Snapshot, s *cluster.Service, servers []*cluster.Service) Hindrance {
-	c, stack := s.Spec.TaskTemplate.ContainerSpec, snap.StackOf(s)
-	hasEntrance := s.WantsEdge() || len(cluster.PortsOf(&s.Spec)) > 0
+	c := s.Spec.TaskTemplate.ContainerSpec
 	staysUp := func(d cluster.Dependency) bool { return !d.MustComplete() }
 	shared, isSeeded := findSharedVolume(s, servers)
 
 	switch {
-	case stack != nil && stack.IsProtected:
-		return newHindrance("is", "are", "in a protected stack")
 	case !isSingleServer(&s.Spec):
 		return newHindrance("has", "have", "several tasks or a UDP port")
 	case s.DataPolicy(snap.Swarm()) == cluster.DataAny:
@@ -59,19 +54,9 @@ func ForeseeNoStartCopy(snap *store.Snapshot, s *cluster.Service, servers []*clu
 		return why
 	case slices.ContainsFunc(s.Dependencies(), staysUp): // see mayHaveFinishedJobs
 		return newHindrance("connects", "connect", "to other services")
-	case status.HasHealthCheck(&s.Service) && (hasEntrance || loadsPage(c.Healthcheck.Test)):
-		// A release that answers with errors has been visited, also behind the stack's own proxy.
-		return newHindrance("may", "may", "have answered a health check")
-	case isKnownWorker(snap, s):
-		return newHindrance("listens", "listen", "on no port")
 	}
 	return Hindrance{}
 }
-
-var httpClient = regexp.MustCompile(`\b(curl|wget)\b|https?://`)
-
-// loadsPage reports whether the command of a health check is known to send an HTTP request.
-func loadsPage(command []string) bool { return slices.ContainsFunc(command, httpClient.MatchString) }
 
 // hasUncountedConnections reports whether a node cannot tell if a task of the service has been visited.
 func hasUncountedConnections(s *cluster.Service) bool {
@@ -106,15 +91,4 @@ func findSharedVolume(s *cluster.Service, servers []*cluster.Service) (volume st
 		}
 	}
 	return volume, volume != ""
-}
-
-// isKnownWorker reports whether tasks of the service have been ready, and none has listened.
-func isKnownWorker(snap *store.Snapshot, s *cluster.Service) (wasReady bool) {
-	for t := range snap.TasksByService(s.ID) {
-		if t.HasListener() {
-			return false
-		}
-		wasReady = wasReady || (t.Sockets != nil && !t.RunningAt.IsZero())
-	}
-	return wasReady
 }

@@ -2,13 +2,10 @@ package restore
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/text"
-	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // recentRemoval is for how long a plan points to the backups of a removed volume. They are kept for ever.
@@ -68,24 +65,4 @@ func describeRepetition(records []*cluster.Volume) []string {
 		}
 	}
 	return nil
-}
-
-// describeUnsavedData returns the plan's notes on services whose files may be much older than the copy of their volume.
-func describeUnsavedData(snap *store.Snapshot, stack string, records []*cluster.Volume) (notes []string) {
-	var copied []string // while their programs ran
-	for _, v := range records {
-		if v.Moving.Source == cluster.SourceCheckpoint || v.Moving.Source == cluster.SourceBackup {
-			copied = append(copied, v.Name)
-		}
-	}
-
-	for _, s := range snap.StackServices(stack) {
-		for t := range snap.TasksByService(s.ID) {
-			if homes.IsRedisWithoutLog(snap, s) && slices.ContainsFunc(homes.Names(t), isAmong(copied)) {
-				notes = addSorted(notes, s.Spec.Name+" gets back only what it had saved to disk by then. "+
-					"Without appendonly, Redis may save as rarely as once an hour.")
-			}
-		}
-	}
-	return notes
 }

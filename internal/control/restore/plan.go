@@ -115,8 +115,7 @@ func (r *Request) PlanVolumes(ctx context.Context, s Rehearsal) (*cluster.DataRe
 
 	r.writeNotes(s.Specs, dumps)
 	r.Plan.Notes = slices.Concat(r.Plan.Notes, describeServiceChanges(snap, s.Changes), s.Notes,
-		describeRepetition(r.Records), describeOldData(snap, s.Stack, r.Records),
-		describeUnsavedData(snap, s.Stack, r.Records))
+		describeRepetition(r.Records), describeOldData(snap, s.Stack, r.Records))
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}
@@ -323,15 +322,15 @@ func CheckUnshared(snap *store.Snapshot, stack string, v *cluster.Volume) error 
 		return errors.New("it belongs to another stack or service")
 	}
 
-	if IsMountedOutside(snap, stack, v) {
+	if isMountedOutside(snap, stack, v) {
 		return errors.New("a service outside the stack mounts it too.\n" +
 			"Remove that mount first; 'shoal volume ls --swarm' shows the service")
 	}
 	return nil
 }
 
-// IsMountedOutside reports whether a service outside the stack mounts the volume.
-func IsMountedOutside(snap *store.Snapshot, stack string, v *cluster.Volume) bool {
+// isMountedOutside reports whether a service outside the stack mounts the volume.
+func isMountedOutside(snap *store.Snapshot, stack string, v *cluster.Volume) bool {
 	hasEnded := func(t *cluster.Task) bool { return !homes.IsLive(t) }
 	running := slices.DeleteFunc(homes.TasksWith(snap, v.Home, v.Name), hasEnded)
 

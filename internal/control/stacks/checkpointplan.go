@@ -101,8 +101,7 @@ type checkpointPlan struct {
 	required, cheap []string
 	pause           time.Duration
 	// doubt names a volume whose node is going to refuse its cheap checkpoint, with the reason. Those fail together.
-	doubt                       string
-	isDoubtOfSize, isDoubtShown bool
+	doubt string
 	// skipped names the data without a checkpoint, by the reason.
 	skipped map[string][]string
 }
@@ -224,7 +223,7 @@ func (w *writtenVolume) findWhyNever(v *cluster.Volume, takesDefaults bool) stri
 func (p *checkpointPlan) addCheap(v *cluster.Volume) {
 	p.cheap = addSorted(p.cheap, v.Name)
 	if why := homes.ForeseeNoCheckpoint(p.snap, v); why != "" {
-		p.doubt, p.isDoubtOfSize = v.Name+": "+why, homes.IsTooLargeForDefault(v)
+		p.doubt = v.Name + ": " + why
 	}
 }
 
@@ -268,8 +267,7 @@ func isOtherFileSystem(snap *store.Snapshot, stack, name string) bool {
 
 // dropShownReasons keeps the plan's notes from repeating what its limitations say.
 func (p *checkpointPlan) dropShownReasons(s *submission) {
-	maps.DeleteFunc(p.skipped, func(why string, _ []string) bool { return s.showsCause(lastingCauses[why]...) })
-	p.isDoubtShown = p.isDoubtOfSize && s.showsCause(causeLargeVolume)
+	maps.DeleteFunc(p.skipped, func(why string, _ []string) bool { return s.showsCause(lastingCauses[why]) })
 }
 
 // listSkipped returns the names of the data without a checkpoint, each group followed by its reason.
@@ -297,7 +295,7 @@ func (p *checkpointPlan) describe() (notes []string) {
 		notes = append(notes, "Takes a checkpoint of "+cheap+" if that is cheap"+pause)
 	}
 
-	if p.doubt != "" && !p.isDoubtShown {
+	if p.doubt != "" {
 		notes = append(notes, "Expects to go on without a checkpoint of "+p.doubt+".")
 	}
 	for _, group := range p.listSkipped() {

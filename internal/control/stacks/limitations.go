@@ -10,15 +10,15 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// A plan names the promises that its stack does not get. This file has the causes and their wording, and the files
-// limitationsservices.go and limitationsdata.go find them. See ADR 148.
+// A plan names the promises that its Compose file rules out. This file has the causes and their wording, and the files
+// limitationsservices.go and limitationsdata.go find them. No cause recognizes a particular program: the manual has the
+// closed list of layouts for each promise. See ADR 148.
 
 const (
 	zeroDowntime = shoalapi.PromiseZeroDowntime
@@ -57,12 +57,6 @@ var (
 	causeDNSRR = cause{"dnsrr",
 		"Each release changes the address of %s, which a proxy may have cached.",
 		`Remove "endpoint_mode: dnsrr".`}
-	causeProxyTimeout = cause{"proxy-timeout",
-		"Caddy waits only 3 seconds for the next task of %s, unless it has lb_try_duration.",
-		`Give its reverse_proxy the line "lb_try_duration 40s".`}
-	causeSocketProxy = cause{"socket-proxy",
-		"Your proxy connects to the containers of %s, so its requests do not wait for the next task.",
-		`If two tasks can run at once, set "order: start-first" under deploy.update_config, with a healthcheck.`}
 	causeSlowStart = cause{"slow-start",
 		"The start_period of %s is longer than requests wait.",
 		"If a start takes over 30 seconds, set " + cluster.LabelQueueTimeout + "=2m under deploy.labels."}
@@ -85,12 +79,6 @@ var (
 	causeFailureAction = cause{"failure-action",
 		"The failure_action of %s keeps a failed release.",
 		"Remove that key."}
-	causeUnpinnedImage = cause{"unpinned-image",
-		"The running image of %s has no digest, so its tag may have moved when Shoal goes back.",
-		"Deploy once with --pull."}
-	causeRebuiltTag = cause{"rebuilt-tag",
-		"The image tag of %s means its latest build, also when Shoal goes back.",
-		"Give each build its own tag."}
 	causeRewrittenFiles = cause{"rewritten-files",
 		"A failed release stays if new code has rewritten files, since %s. New settings go back regardless.",
 		"If each version can read the files of the others, as with uploads, set " + cluster.LabelCompatible +
@@ -105,9 +93,6 @@ var (
 	causeCheckpointsOff = cause{"checkpoints-off",
 		"Checkpoints are turned off for %s.",
 		requireCheckpoint}
-	causeLargeVolume = cause{"large-volume",
-		"There is too much data in %s for a default checkpoint.",
-		requireCheckpoint}
 	causeGlobalVolume = cause{"global-volume",
 		"Shoal takes no checkpoint of %s for a global service.",
 		`Remove "mode: global".`}
@@ -115,15 +100,6 @@ var (
 		"Shoal does not know which node has %s.",
 		"Set " + cluster.LabelData + "=" + cluster.DataFollow +
 			" under the deploy.labels of the service that mounts it."}
-	causeSharedVolume = cause{"shared-volume",
-		"A service outside the stack also uses %s.",
-		"Give the stack a volume of its own."}
-	causeUnsavedRedis = cause{"unsaved-redis",
-		"A checkpoint lacks what %s has not saved, which for Redis without appendonly can be an hour's writes.",
-		"Run CONFIG SET appendonly yes in it first, and then add --appendonly yes to its command."}
-	causeExternalDatabase = cause{"external-database",
-		"The database of %s is outside the stack.",
-		"Run it as a service with a volume, or rely on its own backups."}
 )
 
 // survey collects the limitations of a stack.
@@ -164,7 +140,6 @@ func findLimitations(before, after *store.Snapshot, stack string) []shoalapi.Lim
 
 	for _, s := range v.servers {
 		v.checkRequests(s)
-		v.checkUnixSocket(s)
 		v.checkRollback(s)
 		v.checkSharedFiles(s, awaited)
 	}
@@ -287,35 +262,28 @@ func (s *submission) planLimitations(before, after *store.Snapshot, stack *clust
 		return
 	}
 
-	sites := listUncheckedSites(after, s.stack)
-	hash := hashLimitations(s.out.Limitations, sites)
+	hash := hashLimitations(s.out.Limitations)
 	isDue := hash != stack.ShownLimitations || s.ShowLimitations == shoalapi.ShowAlways
 	stack.ShownLimitations = hash
 
 	s.out.ShowsLimitations = isDue && len(s.out.Limitations) > 0
-	if isDue && len(sites) > 0 {
-		s.report(check.UncheckedPages, uncheckedPagesNote, listSubjects(sites))
-	}
 }
 
-// hashLimitations returns a text that identifies the limitations and the sites without a health check, whatever their
-// wording, or "" if there are none.
-func hashLimitations(all []shoalapi.Limitation, sites []string) string {
-	if len(all)+len(sites) == 0 {
+// hashLimitations returns a text that identifies the limitations, whatever their wording, or "" if there are none.
+func hashLimitations(all []shoalapi.Limitation) string {
+	if len(all) == 0 {
 		return ""
 	}
 
 	hash := sha256.New()
-	fmt.Fprintln(hash, sites)
 	for _, l := range all {
 		fmt.Fprintln(hash, l.Kind, l.Promises, l.Subjects)
 	}
 	return fmt.Sprintf("%.8x", hash.Sum(nil))
 }
 
-// showsCause reports whether the plan shows a limitation with one of the causes.
-func (s *submission) showsCause(causes ...cause) bool {
-	return s.out.ShowsLimitations && slices.ContainsFunc(s.out.Limitations, func(l shoalapi.Limitation) bool {
-		return slices.ContainsFunc(causes, func(c cause) bool { return c.kind == l.Kind })
-	})
+// showsCause reports whether the plan shows a limitation with that cause.
+func (s *submission) showsCause(c cause) bool {
+	hasCause := func(l shoalapi.Limitation) bool { return l.Kind == c.kind }
+	return s.out.ShowsLimitations && slices.ContainsFunc(s.out.Limitations, hasCause)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
@@ -16,7 +15,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -87,18 +85,10 @@ func TestEachRemedyRemovesItsLimitation(t *testing.T) {
 	inNetworkOfDB := func(s *swarm.ServiceSpec) {
 		s.TaskTemplate.ContainerSpec.Labels = map[string]string{cluster.LabelNetworkOf: "db"}
 	}
-	traefik := func(s *swarm.ServiceSpec) {
-		s.TaskTemplate.ContainerSpec.Labels = map[string]string{"traefik.http.routers.a.rule": "Host(`a.test`)"}
-	}
 	slow := func(s *swarm.ServiceSpec) {
 		withHealthCheck(s)
 		s.TaskTemplate.ContainerSpec.Healthcheck.StartPeriod = 90 * time.Second
 	}
-	loadsPage := func(s *swarm.ServiceSpec) {
-		s.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{Test: []string{"CMD", "wget", "localhost"}}
-	}
-	socket := withHostFolder("/var/run/docker.sock")
-	caddy := withImage("caddy:2@" + digest.FromString("caddy").String())
 	reader := withMount(mount.Mount{Type: mount.TypeVolume, Source: "s_data", Target: "/d", ReadOnly: true})
 	nfs := map[string]string{"type": "nfs", "o": "addr=192.0.2.1", "device": ":/data"}
 	share := withMount(mount.Mount{Type: mount.TypeVolume, Source: "s_share", Target: "/d",
@@ -129,14 +119,6 @@ func TestEachRemedyRemovesItsLimitation(t *testing.T) {
 			web(port, checkOff), web(port, checkOff, withHealthCheck), "unchecked-port [s_web]" + unchecked},
 		"dnsrr": {
 			withDB(web(dependingOn("db")), dnsrr), withDB(web(dependingOn("db"))), "dnsrr [s_db]" + requests},
-		"caddy": {
-			withDB(web(caddy, dependingOn("db"))), withDB(web(caddy, dependingOn("db")), startFirst),
-			"proxy-timeout [s_db]" + requests},
-		"caddy and another service": {
-			withDB(web(caddy, dependingOn("db"))), withDB(web(caddy), port), "proxy-timeout [s_db]" + requests},
-		"Traefik": {
-			withDB(web(traefik), socket), withDB(web(traefik, startFirst), socket), "socket-proxy [s_web]" + requests},
-		"Traefik's labels alone": {withDB(web(traefik), socket), web(traefik), "socket-proxy [s_web]" + requests},
 		"start period": {
 			web(port, slow), web(port, slow, labeled(cluster.LabelQueueTimeout, "2m")), "slow-start [s_web]" + requests},
 		"shared network": {
@@ -147,24 +129,15 @@ func TestEachRemedyRemovesItsLimitation(t *testing.T) {
 		"a reader":      {withDB(web(data), reader), withDB(web(data, compatible), reader), stays},
 		"replicas":      {web(data, withReplicas(2)), web(data, withReplicas(2), compatible), stays},
 		"a capability":  {web(data, capable), web(data, capable, compatible), stays},
-		"a check":       {web(port, data, withHealthCheck), web(port, data, withHealthCheck, compatible), stays},
 		"a device":      {web(withHostFolder("/dev/ttyUSB0")), web(withHostFolder("/var/run/docker.sock")), stays},
 		"a dependency":  {withDB(web(data, dependingOn("db"))), withDB(web(dependingOn("db")), data), stays},
 		"a host folder": {web(withHostFolder("/srv/notes")), web(data), "host-folder [/srv/notes]" + onData},
-		"a check behind a proxy": {
-			web(data, loadsPage), web(data, loadsPage, compatible), stays},
 		"a compatible host folder": {
 			web(withHostFolder("/srv/notes"), compatible), web(data), "host-folder [/srv/notes] [undo]"},
 		"a share": {web(share), web(data), "other-file-system [s_share]" + onData},
 		"turned off": {
 			web(writingTo("s_data", "0")), web(writingTo("s_data", "24h")), "checkpoints-off [s_data]" + onData},
 		"global": {web(data, global, compatible), web(data), "global-volume [s_data] [undo]"},
-		"a database's URL": {
-			web(withVariable("URL=postgres://me:p@ss@pg.example.com:5432/shop")),
-			withDB(web(withVariable("URL=postgres://me:p@ss@db:5432/shop")), data), "external-database [s_web] [undo]"},
-		"a database's host": {
-			web(withVariable("WORDPRESS_DB_HOST=10.0.0.9")),
-			withDB(web(withVariable("WORDPRESS_DB_HOST=db:3306")), data), "external-database [s_web] [undo]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) { r.wantLimitations(r.planShowing("", test.before...), test.want) })
@@ -173,7 +146,8 @@ func TestEachRemedyRemovesItsLimitation(t *testing.T) {
 	}
 }
 
-func TestLimitationsThatOnlyNodesReport(t *testing.T) {
+// What only the nodes or other stacks show is no limitation. A missing checkpoint still gets its note.
+func TestOnlyTheFilesCauseLimitations(t *testing.T) {
 	reporting := func(change func(*cluster.VolumeReport)) func(stackRig) {
 		return func(r stackRig) {
 			plantest.Change(r.Swarm, r.volumeNamed("s_data").ID, func(v *cluster.Volume) {
@@ -202,17 +176,17 @@ func TestLimitationsThatOnlyNodesReport(t *testing.T) {
 	}
 
 	for name, test := range map[string]struct {
-		event       func(stackRig)
-		label, want string
+		event     func(stackRig)
+		label     string
+		wantsNote bool
 	}{
-		"large":          {grow, "", "large-volume [s_data] [rollback undo]"},
-		"large, labeled": {grow, "24h", ""},
-		"external share": {mountShare, "", "other-file-system [s_data] [rollback undo]"},
-		"shared":         {share, "", "shared-volume [s_data] [rollback undo]"},
-		"protected":      {protect, "", "rewritten-files [s_web] [rollback]"},
-		"a worker":       {listening(), "", "rewritten-files [s_web] [rollback]"},
-		"Redis":          {listening(netip.MustParseAddrPort("0.0.0.0:6379")), "", "unsaved-redis [s_web] [undo]"},
-		"a server":       {listening(netip.MustParseAddrPort("0.0.0.0:80")), "", ""},
+		"large":          {grow, "", true},
+		"large, labeled": {grow, "24h", false},
+		"external share": {mountShare, "", true},
+		"shared":         {share, "", false},
+		"protected":      {protect, "", false},
+		"a worker":       {listening(), "", false},
+		"Redis":          {listening(netip.MustParseAddrPort("0.0.0.0:6379")), "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
@@ -222,29 +196,14 @@ func TestLimitationsThatOnlyNodesReport(t *testing.T) {
 				test.event(r)
 
 				out := r.planShowing(shoalapi.ShowIfChanged, pinnedPart("web", 2, writingTo("s_data", test.label)))
-				r.wantLimitations(out, test.want)
-				if notes := fmt.Sprint(notesOf(out.Findings)); strings.Contains(notes, "without a checkpoint") {
-					r.Errorf("got the notes %s, want none that repeat the limitation", notes)
+				r.wantLimitations(out, "")
+				notes := fmt.Sprint(notesOf(out.Findings))
+				if strings.Contains(notes, "without a checkpoint") != test.wantsNote {
+					r.Errorf("got the notes %s, want one on a missing checkpoint: %t", notes, test.wantsNote)
 				}
 			})
 		})
 	}
-}
-
-func TestAVolumeOfARemovedServiceIsNotCalledShared(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		r.send(r.Context(), "other", 1, mounting("s_data"))
-		r.pass()
-		if err := r.stacks.RemoveService(r.Context(), r.task("other").ServiceID); err != nil {
-			r.Fatal(err)
-		}
-		r.pass()
-
-		if owners := r.volumeNamed("s_data").Owners; len(owners) != 1 {
-			r.Fatalf("got the owners %v, want the removed service", owners)
-		}
-		r.wantLimitations(r.planShowing(shoalapi.ShowAlways, pinnedPart("web", 1, writingTo("s_data", ""))), "")
-	})
 }
 
 func TestAReleaseThatMovesAPortIsNotPromisedZeroDowntime(t *testing.T) {
@@ -302,27 +261,6 @@ func TestADatabaseIsNeverCalledCompatible(t *testing.T) {
 	})
 }
 
-func TestAPlanSaysOnceWhatLiveMeansWithoutAHealthCheck(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		for i, step := range []struct {
-			options []specOption
-			want    bool
-		}{
-			{nil, false},
-			{[]specOption{serving(80)}, true},
-			{[]specOption{serving(80)}, false},
-			{[]specOption{serving(80), withHealthCheck}, false},
-			{[]specOption{serving(80)}, true},
-		} {
-			out := r.planShowing(shoalapi.ShowIfChanged, pinnedPart("web", i+1, step.options...))
-			got := fmt.Sprint(notesOf(out.Findings))
-			if strings.Contains(got, "s_web is live once it listens") != step.want {
-				r.Errorf("step %d: got the notes %s, want one on the health check: %t", i, got, step.want)
-			}
-		}
-	})
-}
-
 func TestASeedIsNoServer(t *testing.T) {
 	for hasEnded, want := range map[bool]string{true: "", false: "rewritten-files [s_seed] [rollback]"} {
 		withStacks(t, func(r stackRig) {
@@ -334,14 +272,6 @@ func TestASeedIsNoServer(t *testing.T) {
 			r.wantLimitations(r.planShowing("", pinnedPart("db", 2), seed), want)
 		})
 	}
-}
-
-func TestRollbackToAnImageWithoutDigestIsNotPromised(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		r.planShowing("", part("web", 1))
-		r.wantLimitations(r.planShowing("", pinnedPart("web", 2)), "unpinned-image [s_web] [rollback]")
-		r.wantLimitations(r.planShowing("", pinnedPart("web", 3)), "")
-	})
 }
 
 func TestLimitationsAreShownOnceAndWhenTheyChange(t *testing.T) {
@@ -370,49 +300,6 @@ func TestLimitationsAreShownOnceAndWhenTheyChange(t *testing.T) {
 			if wantsNote := step.options != nil && !step.want; hasNote != wantsNote {
 				r.Errorf("step %d: got the notes %q, want one on the folder: %t", i, notesOf(out.Findings), wantsNote)
 			}
-		}
-	})
-}
-
-func TestOnlyATagThatHasBeenRebuiltLimitsTheRollback(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		tag := cluster.ImageName("mine:1")
-		claim := cluster.ClaimName(cluster.KindImage, tag)
-		r.write(store.Create(&cluster.Image{ID: "first", Names: []string{tag}}))
-		r.write(store.Create(&cluster.Claim{ID: claim, Owner: "first"}))
-
-		r.planShowing("", part("web", 1, withImage("mine:1")))
-		r.wantLimitations(r.planShowing("", part("web", 1, withImage("mine:1"), withVariable("A=1"))), "")
-
-		time.Sleep(time.Second)
-		synctest.Wait()
-		r.write(store.Create(&cluster.Image{ID: "second", Names: []string{tag}}))
-		plantest.Change(r.Swarm, claim, func(c *cluster.Claim) { c.Owner = "second" })
-		r.wantLimitations(r.planShowing("", part("web", 1, withImage("mine:1"))), "rebuilt-tag [s_web] [rollback]")
-	})
-}
-
-func TestAMovedTagLimitsTheRollbackOfTheReleaseThatLeavesIt(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		claim := cluster.ClaimName(cluster.KindImage, "mine:1")
-		r.write(store.Create(&cluster.Image{ID: "first", Names: []string{"mine:1"}}))
-		r.write(store.Create(&cluster.Claim{ID: claim, Owner: "first"}))
-		r.planShowing("", part("web", 1, withImage("mine:1")))
-		r.answerForAll()
-
-		time.Sleep(time.Second)
-		synctest.Wait()
-		r.write(store.Create(&cluster.Image{ID: "second", Names: []string{"mine:1"}}))
-		plantest.Change(r.Swarm, claim, func(c *cluster.Claim) { c.Owner = "second" })
-		r.wantLimitations(r.planShowing("", pinnedPart("web", 2)), "rebuilt-tag [s_web] [rollback]")
-	})
-}
-
-func TestTheFirstPlanKnowsRedisByItsImage(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		out := r.planShowing("", pinnedPart("cache", 1, withImage("redis:7"), writingTo("s_data", "")))
-		if got := fmt.Sprint(out.Limitations); !strings.Contains(got, "unsaved-redis") {
-			r.Errorf("got %s, want unsaved-redis in it", got)
 		}
 	})
 }

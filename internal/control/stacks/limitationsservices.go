@@ -2,9 +2,7 @@ package stacks
 
 import (
 	"cmp"
-	"path"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -35,13 +33,13 @@ func (v *survey) checkRequests(s *cluster.Service) {
 	// The lender's task goes on running, so nothing waits while this service has none.
 	if lenderName := spec.TaskTemplate.ContainerSpec.Labels[cluster.LabelNetworkOf]; lenderName != "" {
 		lender, exists := findInStack(v.after, v.stack, v.stack+"_"+lenderName)
-		if exists && (hasEntrance(lender) || v.hasListened(lender)) {
+		if exists && (hasEntrance(lender) || v.isDependedOn[lender.Spec.Name]) {
 			v.add(causeSharedNetwork, name, withoutPortCheck...)
 		}
 		return
 	}
 
-	if !hasEntrance(s) && !v.isDependedOn[name] && !v.hasListened(s) && !isProxied(v.after, s) {
+	if !hasEntrance(s) && !v.isDependedOn[name] {
 		return
 	}
 
@@ -58,8 +56,7 @@ func (v *survey) checkRequests(s *cluster.Service) {
 	}
 
 	// The edge and host-mode ports do not use the service's name.
-	isCalledByName := v.isDependedOn[name] || !hasEntrance(s)
-	if e := spec.EndpointSpec; e != nil && e.Mode == swarm.ResolutionModeDNSRR && isCalledByName {
+	if e := spec.EndpointSpec; e != nil && e.Mode == swarm.ResolutionModeDNSRR && v.isDependedOn[name] {
 		v.add(causeDNSRR, name, zeroDowntime)
 	}
 
@@ -158,17 +155,12 @@ func (v *survey) checkSharedFiles(s *cluster.Service, awaited map[string]bool) {
 func (v *survey) checkGap(s *cluster.Service) {
 	spec, name := &s.Spec, s.Spec.Name
 	switch _, hasLabel := spec.Labels[cluster.LabelQueueTimeout]; {
-	case isProxied(v.after, s):
-		v.add(causeSocketProxy, name, zeroDowntime)
 	case cluster.QueueTimeout(spec) > 0:
 		// Other services wait only until the task listens, however long its health check takes.
 		isChecked := hasEntrance(s) && status.HasHealthCheck(&s.Service)
 		check := spec.TaskTemplate.ContainerSpec.Healthcheck
 		if isChecked && !hasLabel && check.StartPeriod > cluster.QueueTimeout(spec) {
 			v.add(causeSlowStart, name, zeroDowntime)
-		}
-		if v.isBehindCaddy(s) {
-			v.add(causeProxyTimeout, name, zeroDowntime)
 		}
 	case hasLabel:
 		v.add(causeQueueOff, name, zeroDowntime)
@@ -184,15 +176,6 @@ func (v *survey) checkGap(s *cluster.Service) {
 	default:
 		v.add(causeUDP, name, zeroDowntime)
 	}
-}
-
-// isBehindCaddy reports whether a server with an image of that name depends on s. The proxy's settings are in files
-// that the managers do not read.
-func (v *survey) isBehindCaddy(s *cluster.Service) bool {
-	return slices.ContainsFunc(v.servers, func(proxy *cluster.Service) bool {
-		image := path.Base(cluster.Repository(cluster.ImageOf(&proxy.Spec)))
-		return strings.Contains(image, "caddy") && dependsOn(proxy, s)
-	})
 }
 
 // hasGap reports whether an update leaves a server without a ready task for a while.
@@ -228,22 +211,8 @@ func (v *survey) checkRollback(s *cluster.Service) {
 		v.add(causeSwarmMode, name, autoRollback)
 	}
 
-	// It is the running spec to which this release would go back.
-	old, exists := findInStack(v.before, v.stack, name)
-	if exists {
-		image := cluster.ImageOf(&old.Spec)
-		_, isInNoRegistry := v.before.ImageByRef(image)
-		switch _, digest := cluster.SplitDigest(image); {
-		case digest != "":
-		case !isInNoRegistry:
-			v.add(causeUnpinnedImage, name, autoRollback)
-		case image == cluster.ImageOf(spec) && control.IsRebuiltTag(v.after, image),
-			control.HasTasksOlderThanTag(v.before, old):
-			v.add(causeRebuiltTag, name, autoRollback)
-		}
-	}
-
 	// Only its first run tells a seed from a worker, and until then it has no release to go back to.
+	_, exists := findInStack(v.before, v.stack, name)
 	isUntried := !exists && mayBeSeed(s) && !v.isDependedOn[name]
 	if isUntried || !dataverdict.MayStay(s) {
 		return

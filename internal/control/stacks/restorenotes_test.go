@@ -2,14 +2,11 @@ package stacks_test
 
 import (
 	"fmt"
-	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func (r stackRig) wantNote(request shoalapi.StackRestore, note string, want bool) {
@@ -55,24 +52,5 @@ func TestRollbackWithDataOfAnUnknownStack(t *testing.T) {
 	afterBadRelease(t, func(r stackRig) {
 		_, err := r.stacks.RestoreStack(r.Context(), "typo", shoalapi.StackRestore{})
 		r.wantMention(err, "stack typo is not deployed")
-	})
-}
-
-func TestPlanSaysThatRedisGoesBackToItsLastSave(t *testing.T) {
-	afterBadRelease(t, func(r stackRig) {
-		for socket, want := range map[string]bool{"0.0.0.0:5432": false, "0.0.0.0:6379": true} {
-			plantest.Change(r.Swarm, r.task("s_db").ID, func(t *cluster.Task) {
-				t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(socket)}}
-			})
-			r.wantNote(shoalapi.StackRestore{}, "s_db gets back only what it had saved", want)
-		}
-
-		plantest.Change(r.Swarm, r.task("s_db").ID, func(t *cluster.Task) {
-			t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:6379")}}
-		})
-		plantest.Change(r.Swarm, r.task("s_db").ServiceID, func(s *cluster.Service) {
-			s.Spec.TaskTemplate.ContainerSpec.Args = []string{"--appendonly", "yes"}
-		})
-		r.wantNote(shoalapi.StackRestore{}, "s_db gets back only what it had saved", false)
 	})
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // noteSetupJobs names the finished jobs that a rollout leaves alone, although it replaces a server that may hold their
-// work only in its container: a broker's topics, or the users of Redis. Compose would run them again; see ADR 146.
+// work only in its container: a broker's topics, for example. Compose would run them again; see ADR 146.
 func (s *submission) noteSetupJobs(snap *store.Snapshot, r *cluster.Rollout, written rollout.Specs) {
 	changes := map[string]*cluster.ServiceChange{}
 	for _, c := range r.Changes {
@@ -33,7 +33,7 @@ func (s *submission) noteSetupJobs(snap *store.Snapshot, r *cluster.Rollout, wri
 
 		for _, d := range job.Dependencies() {
 			server, exists := snap.ResolveDependency(job, d)
-			if !exists || d.MustComplete() || !mayLoseWork(snap, job, server, changes[server.Spec.Name]) {
+			if !exists || d.MustComplete() || !mayLoseWork(snap, server, changes[server.Spec.Name]) {
 				continue
 			}
 
@@ -53,23 +53,12 @@ func runsAgain(job *cluster.Service, c *cluster.ServiceChange) bool {
 }
 
 // mayLoseWork reports whether a change of a server may drop what a job has set up in it. c may be nil.
-func mayLoseWork(snap *store.Snapshot, job, server *cluster.Service, c *cluster.ServiceChange) bool {
+func mayLoseWork(snap *store.Snapshot, server *cluster.Service, c *cluster.ServiceChange) bool {
 	if c == nil || isScaledToZero(c.Spec) || cluster.SameTemplate(&server.Spec, c.Spec) {
 		return false
 	}
 
-	// Redis keeps its users and settings in no volume. To a job with further dependencies, it is rather a cache.
-	image := cluster.Repository(cluster.ImageOf(&server.Spec))
-	if slices.ContainsFunc(slices.Collect(snap.TasksByService(server.ID)), homes.RunsRedis) {
-		if cluster.Repository(cluster.ImageOf(&job.Spec)) == image {
-			return true
-		}
-		if len(job.Dependencies()) > 1 {
-			return false
-		}
-	}
-
-	// Other programs often keep nothing in a host folder, or in the VOLUME of their image.
+	// Programs other than databases often keep nothing in a host folder, or in the VOLUME of their image.
 	isDatabase := homes.IsDatabase(snap, server)
 	hasData := false
 	for _, old := range server.Spec.TaskTemplate.ContainerSpec.Mounts {

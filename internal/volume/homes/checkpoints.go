@@ -100,8 +100,8 @@ func DeleteCheckpointEarly(snap *store.Snapshot, v *cluster.Volume, c cluster.Ch
 	v.DeletedCheckpoints = all[max(0, len(all)-maxDeletedCheckpoints):]
 }
 
-// IsTooLargeForDefault reports whether a volume's next checkpoint is known to copy more than a default one may.
-func IsTooLargeForDefault(v *cluster.Volume) bool {
+// isTooLargeForDefault reports whether a volume's next checkpoint is known to copy more than a default one may.
+func isTooLargeForDefault(v *cluster.Volume) bool {
 	// A further checkpoint copies only the changed files, of which the managers know nothing.
 	hasEarlier := slices.ContainsFunc(v.Checkpoints, func(c cluster.Checkpoint) bool {
 		return c.Node == v.Home && v.CheckpointReport(c.ID).IsComplete()
@@ -118,7 +118,7 @@ func ForeseeNoCheckpoint(snap *store.Snapshot, v *cluster.Volume) string {
 		return "its node is down, or has lost the volume"
 	case home.DiskFull > 0:
 		return "the disk of " + Hostname(snap, v.Home) + " is nearly full"
-	case IsTooLargeForDefault(v):
+	case isTooLargeForDefault(v):
 		return fmt.Sprintf("it had %s when last measured, and the limit without a label is %s",
 			text.Size(size), text.Size(MaxDefaultCopy))
 	}

@@ -29,8 +29,8 @@ func IsDatabase(snap *store.Snapshot, svc *cluster.Service) bool {
 		slices.ContainsFunc(slices.Collect(snap.TasksByService(svc.ID)), hasDatabasePort)
 }
 
-// RunsRedis reports whether a task listens on the port of Redis and its forks, whatever their images are called.
-func RunsRedis(t *cluster.Task) bool { return t.Serves(6379) }
+// runsRedis reports whether a task listens on the port of Redis and its forks, whatever their images are called.
+func runsRedis(t *cluster.Task) bool { return t.Serves(6379) }
 
 // IsRedisWithoutLog reports whether a service runs Redis, and has no sign of the append-only file. A configuration file
 // may turn that on, so a command that names one is given the benefit of the doubt.
@@ -52,7 +52,7 @@ func IsRedisWithoutLog(snap *store.Snapshot, svc *cluster.Service) bool {
 	}
 
 	return redisImage.MatchString(path.Base(image)) ||
-		slices.ContainsFunc(slices.Collect(snap.TasksByService(svc.ID)), RunsRedis)
+		slices.ContainsFunc(slices.Collect(snap.TasksByService(svc.ID)), runsRedis)
 }
 
 // listWrittenNames returns the sorted names of the volumes to which a task can write its data.

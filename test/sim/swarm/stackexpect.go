@@ -26,6 +26,7 @@ func listExpectations() map[string]verb {
 
 	for name, check := range map[string]func(*stackUser, step) error{
 		"output":           (*stackUser).expectOutput,
+		"lines":            (*stackUser).expectLines,
 		"release":          (*stackUser).expectRelease,
 		"remembered":       (*stackUser).expectRemembered,
 		"settings":         (*stackUser).expectSettings,
@@ -95,6 +96,28 @@ func (u *stackUser) expectOutput(s step) error {
 		err = errors.New("the last command has not printed that")
 	}
 	return err
+}
+
+// expectLines takes "N besides PATTERN", and wants the last command to have printed at most N other lines.
+func (u *stackUser) expectLines(s step) error {
+	last := u.findLastClient()
+	if len(s.args) != 3 || last == nil {
+		return errors.New(`it takes "N besides PATTERN", after a command`)
+	}
+
+	limit, err := strconv.Atoi(s.args[0])
+	if err != nil {
+		return err
+	}
+	ignored, err := regexp.Compile(s.args[2])
+	if err != nil {
+		return err
+	}
+
+	if n := len(slices.DeleteFunc(slices.Collect(strings.Lines(last.printed())), ignored.MatchString)); n > limit {
+		return fmt.Errorf("the last command has printed %d other lines", n)
+	}
+	return nil
 }
 
 // expectPromptEnd wants the last command not to have waited for a timeout.
