@@ -61,20 +61,30 @@ func (d draft) findInputs(ctx context.Context, sub *submission, m handMerge, bef
 	sub.inputs.Find(ctx, request)
 }
 
-// settleInputs refuses a submission that has inputs, unless it accepts exactly those. They are then the admin's.
-func (d draft) settleInputs(ctx context.Context, sub *submission) error {
+// checkInputs refuses a submission that has inputs, unless it accepts exactly those. It reports whether it accepts any.
+// before is the cluster state without the submission, and d has all of it.
+func (d draft) checkInputs(
+	ctx context.Context,
+	sub *submission,
+	m handMerge,
+	r *cluster.Rollout,
+	before *store.Snapshot,
+) (accepts bool, _ error) {
+	d.findInputs(ctx, sub, m, before)
+	if err := d.checkOwnSpecs(ctx, sub, m, r, before); err != nil {
+		return false, err
+	}
+
 	who, _ := roles.PersonFrom(ctx)
 	isAttended := who.Via != "git" && sub.cause != transition.ImageUpdate
 	found, err := sub.inputs.Judge(sub.stack, sub.Allow, isAttended)
-	if err == nil && len(found) > 0 {
-		d.put(func(tx *store.Tx) { sub.inputs.Accept(ctx, tx, sub.stack) })
-	}
+	accepts = err == nil && len(found) > 0
 
 	if sub.ListsLosses && d.m.IsFork() { // also accepted ones, since the console compares its plans before and after
 		sub.out.Findings = append(sub.out.Findings, found...)
-		return nil
+		return accepts, nil
 	}
-	return err
+	return accepts, err
 }
 
 // findOperatorFiles returns the stored files that a submission has read again, if they are an operator's, or nil.

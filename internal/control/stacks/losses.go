@@ -71,6 +71,7 @@ func (d draft) checkLosses(
 	before *store.Snapshot,
 	specs rollout.Specs,
 	byHand *handChanges,
+	adoptions []cluster.VolumeRequest,
 ) error {
 	// An image update changes only digests, and a comparison nothing.
 	if sub.cause == transition.ImageUpdate || sub.cause == transition.Comparison {
@@ -103,7 +104,7 @@ func (d draft) checkLosses(
 	found = append(found, control.FindTraefikConfigLosses(ctx, before, d.snapshot())...)
 	found = append(found, control.FindPoliciesLeftBehind(ctx, before, specs)...)
 	found = append(found, byHand.findReopened(deployed, specs)...)
-	found = append(found, d.findLockouts(ctx, sub, before)...)
+	found = append(found, d.findLockouts(ctx, sub, before, adoptions)...)
 	judged := losses.Judge(sub.caller, sub.adaptLosses(found, before, d.snapshot()))
 	sub.out.Findings = append(sub.out.Findings, judged...)
 

@@ -4,10 +4,10 @@
 //
 //  1. A client submits all of a stack's services, networks, secrets and configs ([Controller.SubmitStack]). A rollback
 //     (stackrollback.go) and an automatic image update (tags.go) are submissions that the swarm makes up itself.
-//  2. The leader validates the specs, and asks registries and nodes about their images (submitimages.go). No later
-//     step asks them, because each may run again after a conflict.
-//  3. It gives every service its final spec on a copy of the cluster state, which it throws away (rehearse.go). If one
-//     is refused, the deploy fails and has written nothing.
+//  2. The leader validates the specs, and asks registries and nodes about their images (submitimages.go) and volumes
+//     (volumesearch.go). No later step asks them, because each may run again after a conflict.
+//  3. It makes the plan (plan.go). For that it gives every service its final spec on a copy of the cluster state, which
+//     it throws away (rehearse.go). Package check judges the findings. After a refusal, nothing has been written.
 //  4. It commits one group of changes: the networks, secrets and configs, the revision, the rollout that lists the
 //     changes of services in order, and the first of those changes (submit.go). From here on the client only watches.
 //  5. [Controller.RunRollouts] makes the other changes when package rollout says that their turn has come, until the

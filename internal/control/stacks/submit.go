@@ -69,9 +69,6 @@ type submission struct {
 	// unreadVolumes names the services whose images could not be asked for their volumes.
 	unreadVolumes []string
 
-	// adoptions lists the volumes on nodes that the swarm tracks from now on.
-	adoptions []cluster.VolumeRequest
-
 	// lookups, by service, and volumes hold what registries and nodes have said.
 	lookups map[string]control.Lookups
 	volumes volumeSearch
@@ -279,7 +276,7 @@ func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*sh
 		"stack %s was deployed, but the leader was lost before it answered: see 'shoal stack history %[1]s'", sub.stack))
 }
 
-// submit writes all that a submission changes at once. In a dry run, that is all that it ever would.
+// submit plans a submission, and writes all that it changes at once. In a dry run, that is all that it ever would.
 func (d draft) submit(ctx context.Context, sub *submission) error {
 	before := d.snapshot()
 	if err := sub.checkNumber(before); err != nil {
@@ -295,7 +292,27 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		return err
 	}
 
-	sub.whyMigrate = sub.findReasonToMigrate(before)
+	// A spec refers to networks, secrets and configs by their IDs, so those are in the draft before the plan is made.
+	if err := d.storeReferences(ctx, sub); err != nil {
+		return err
+	}
+
+	// The services get their specs later, stage by stage. Only a dry run keeps the rehearsal, to list its changes.
+	rehearsal := d
+	if !d.m.IsFork() {
+		rehearsal = d.onStore(d.m.Store.Fork())
+	}
+
+	p, err := sub.plan(ctx, before, rehearsal)
+	if err != nil {
+		return err
+	}
+	return d.commit(ctx, sub, before, p)
+}
+
+// storeReferences writes what the specs of a submission refer to: variables, networks, secrets and configs.
+func (d draft) storeReferences(ctx context.Context, sub *submission) error {
+	// A preview's specs are narrowed first, because they name the secrets that it gets.
 	d.derivePreview(sub)
 	if err := d.prepareRestore(ctx, sub); err != nil {
 		return err
@@ -310,99 +327,33 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 	if sub.isFromFiles() && sub.Variables != nil {
 		sub.vouchForImageVariables(ctx, d.snapshot())
 	}
+	return nil
+}
 
-	if err := sub.bindLoopbackPorts(ctx, before); err != nil {
-		return err
+// commit writes a plan. before is the state that it was made on.
+func (d draft) commit(ctx context.Context, sub *submission, before *store.Snapshot, p *deployPlan) error {
+	if p.acceptsInputs { // the revision records who has accepted its files
+		d.put(func(tx *store.Tx) { sub.inputs.Accept(ctx, tx, sub.stack) })
 	}
-
-	if sub.cause != transition.Comparison {
-		sub.keepEqualVersions(d.snapshot())
-	}
-	merge := d.keepChangesByHand(ctx, sub)
-	if err := sub.checkStoppedMigrations(before, merge); err != nil {
-		return err
-	}
-	if err := merge.addKeptRestrictions(before, sub); err != nil {
-		return err
-	}
-
-	rehearsal := d
-	if !d.m.IsFork() {
-		rehearsal = d.onStore(d.m.Store.Fork())
-	}
-
-	r, err := rehearsal.rehearse(ctx, sub)
-	if err != nil {
-		return sub.offerPrune(sub.explainToOperator(d.snapshot(), err))
-	}
-
-	sub.adoptions, err = sub.planVolumes(ctx, before)
-	if err != nil {
-		return err
-	}
-
-	if err := rehearsal.checkDoors(ctx, sub, before); err != nil {
-		return err
-	}
-	if err := checkSleep(before, rehearsal.snapshot(), sub); err != nil {
-		return err
-	}
-
-	rehearsal.findInputs(ctx, sub, merge, before)
-	if err := rehearsal.checkOwnSpecs(ctx, sub, merge, r, before); err != nil {
-		return err
-	}
-	if err := d.settleInputs(ctx, sub); err != nil {
-		return err
-	}
-
-	// The services get the written specs. The revision records those without the changes by hand.
-	stack := loadStack(before, sub.stack)
-	revision := sub.newRevision(ctx, rehearsal.snapshot())
-	written := rollout.Specs(revision.Services)
-	revision.Services = merge.listRecordedSpecs(ctx, rehearsal.snapshot(), sub, written)
-	sub.carryLeftovers(before, merge.handChanges, written, revision.Services)
-	sub.out.ChangesByHand = merge.report(before, rehearsal.snapshot(), sub)
-	sub.warnOfRevertedImages(d.snapshot(), merge.handChanges, written)
-	if err := rehearsal.checkLosses(ctx, sub, before, written, merge.handChanges); err != nil {
-		return err
-	}
-
-	deployed := control.StackSpecs(before, sub.stack)
-	stack.Former = control.PlanFormerServices(before, sub.stack, deployed, written, sub.listDropped(before), false)
-
-	r.BaseIndex, r.StartedAt = before.Index(), d.m.Store.Now()
-	settled := sortOut(before, r, stack)
-	rollout.Order(r, written)
-	sub.warnOfUnguardedPaths(r, deployed, written)
-	sub.warnOfRevocableClosings(before, r, deployed, written)
-	sub.planRollback(before, r)
-	sub.noteSetupJobs(before, r, written)
-	sub.planLimitations(before, rehearsal.snapshot(), stack)
-	r.Checkpoint = sub.planCheckpoint(before, r, written)
-	r.Restore, err = sub.planRestore(ctx, before, rehearsal.snapshot(), r)
-	if err != nil {
-		return err
-	}
-
-	sub.out.Stages = rollout.Look(before, &cluster.Stack{ID: stack.ID, Rollout: r}, r.StartedAt).Stages(&cluster.Outcome{})
 
 	if d.m.IsFork() {
 		d.beginMoves(sub) // the dry run lists them, even if no service changes
 		sub.warnOfFailedLookups(before, nil)
-		_, _, err := revision.Config(sub.stack, 0)
-		return err
-	}
-	if err := d.adoptVolumes(ctx, sub.adoptions); err != nil {
-		return err
-	}
-	if err := d.reserve(ctx, sub, r, settled); err != nil {
+		_, _, err := p.revision.Config(sub.stack, 0)
 		return err
 	}
 
-	r.Preparation = d.planPreparation(sub, r)
-	sub.warnOfFailedLookups(before, r.Preparation)
-	return d.begin(ctx, sub, stack, revision, r)
+	// The first moves of the rollout may create services, which must find their volumes and images.
+	if err := d.adoptVolumes(ctx, p.adoptions); err != nil {
+		return err
+	}
+	if err := d.reserve(ctx, sub, p.rollout, p.settled); err != nil {
+		return err
+	}
+
+	p.rollout.Preparation = d.planPreparation(sub, p.rollout)
+	sub.warnOfFailedLookups(before, p.rollout.Preparation)
+	return d.begin(ctx, sub, p.stack, p.revision, p.rollout)
 }
 
 func (s *submission) checkNumber(snap *store.Snapshot) error {

@@ -137,14 +137,19 @@ func (d draft) generateSecret(ctx context.Context, stack string, spec *swarm.Sec
 
 // findLockouts returns the losses of the passwords in whose place a submission generates secrets. before is the cluster
 // state without the submission.
-func (d draft) findLockouts(ctx context.Context, sub *submission, before *store.Snapshot) (found []losses.Loss) {
+func (d draft) findLockouts(
+	ctx context.Context,
+	sub *submission,
+	before *store.Snapshot,
+	adoptions []cluster.VolumeRequest,
+) (found []losses.Loss) {
 	if before.Preview(sub.stack) != nil { // it must not get production's passwords
 		return nil
 	}
 
 	deploy := passwords.Deploy{Specs: sub.specs()}
 	deploy.HostHasVolume = func(name string) bool { return d.hostHasVolume(ctx, name) }
-	for _, adoption := range sub.adoptions {
+	for _, adoption := range adoptions {
 		deploy.Adopted = append(deploy.Adopted, adoption.Volume)
 	}
 	for _, spec := range sub.GeneratedSecrets {

@@ -1,0 +1,128 @@
+package stacks
+
+import (
+	"context"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
+)
+
+// deployPlan is what [draft.commit] writes for a submission. The submission holds the findings for its user.
+type deployPlan struct {
+	stack    *cluster.Stack
+	revision cluster.Revision
+	rollout  *cluster.Rollout
+	// settled has the changes that leave the rollout nothing to do.
+	settled []*cluster.ServiceChange
+	// adoptions lists the volumes on nodes that the swarm tracks from now on.
+	adoptions []cluster.VolumeRequest
+	// acceptsInputs means that an admin accepts what operators have stored.
+	acceptsInputs bool
+}
+
+// plan decides what a submission does, from the cluster state before it and what registries and nodes have said. It
+// asks no other node, and writes only to rehearsal: a copy of before that has the submission's references.
+// The files in testdata/plans pin its results.
+func (s *submission) plan(ctx context.Context, before *store.Snapshot, rehearsal draft) (*deployPlan, error) {
+	prepared := rehearsal.snapshot()
+	s.whyMigrate = s.findReasonToMigrate(before)
+
+	// All checks judge the specs that the services really get, so those are complete first.
+	merge, err := rehearsal.mergeKeptSettings(ctx, s, before)
+	if err != nil {
+		return nil, err
+	}
+
+	// The rehearsal checks the user's role. It precedes all findings that name what that role may not see.
+	p := &deployPlan{stack: loadStack(before, s.stack)}
+	p.rollout, err = rehearsal.rehearse(ctx, s)
+	if err != nil {
+		return nil, s.offerPrune(s.explainToOperator(prepared, err))
+	}
+
+	// What no flag allows is refused before what --allow would pass, so that the advised flag does help.
+	p.adoptions, err = s.planVolumes(ctx, before)
+	if err != nil {
+		return nil, err
+	}
+	if err := rehearsal.checkDoors(ctx, s, before); err != nil {
+		return nil, err
+	}
+	if err := checkSleep(before, rehearsal.snapshot(), s); err != nil {
+		return nil, err
+	}
+
+	p.acceptsInputs, err = rehearsal.checkInputs(ctx, s, merge, p.rollout, before)
+	if err != nil {
+		return nil, err
+	}
+
+	// The services get the written specs. The revision records those without the changes by hand.
+	after := rehearsal.snapshot()
+	p.revision = s.newRevision(ctx, after)
+	written := rollout.Specs(p.revision.Services)
+	p.revision.Services = merge.listRecordedSpecs(ctx, after, s, written)
+	s.carryLeftovers(before, merge.handChanges, written, p.revision.Services)
+	s.out.ChangesByHand = merge.report(before, after, s)
+	s.warnOfRevertedImages(prepared, merge.handChanges, written)
+
+	if err := rehearsal.checkLosses(ctx, s, before, written, merge.handChanges, p.adoptions); err != nil {
+		return nil, err
+	}
+
+	p.rollout.BaseIndex, p.rollout.StartedAt = before.Index(), rehearsal.m.Store.Now()
+	return p, s.planStages(ctx, p, before, after, written)
+}
+
+// mergeKeptSettings gives the submitted specs what the stack keeps although its files lack it: answers about ports,
+// changes by hand, and the restrictions of removed services.
+func (d draft) mergeKeptSettings(ctx context.Context, sub *submission, before *store.Snapshot) (handMerge, error) {
+	// The merge compares these specs with the deployed ones, which have their bound ports and equal versions already.
+	if err := sub.bindLoopbackPorts(ctx, before); err != nil {
+		return handMerge{}, err
+	}
+	if sub.cause != transition.Comparison {
+		sub.keepEqualVersions(d.snapshot())
+	}
+
+	merge := d.keepChangesByHand(ctx, sub)
+	if err := sub.checkStoppedMigrations(before, merge); err != nil {
+		return handMerge{}, err
+	}
+	return merge, merge.addKeptRestrictions(before, sub)
+}
+
+// planStages orders the changes of a plan that has passed its checks, and adds the stages that protect the data.
+// after is the rehearsal, and written has the specs that the services get.
+func (s *submission) planStages(
+	ctx context.Context,
+	p *deployPlan,
+	before, after *store.Snapshot,
+	written rollout.Specs,
+) (err error) {
+	r, deployed := p.rollout, control.StackSpecs(before, s.stack)
+	p.stack.Former = control.PlanFormerServices(before, s.stack, deployed, written, s.listDropped(before), false)
+
+	// The findings below concern only the services that change, and some depend on their order.
+	p.settled = sortOut(before, r, p.stack)
+	rollout.Order(r, written)
+	s.warnOfUnguardedPaths(r, deployed, written)
+	s.warnOfRevocableClosings(before, r, deployed, written)
+	s.planRollback(before, r)
+	s.noteSetupJobs(before, r, written)
+
+	// The checkpoint's notes leave out what a limitation says.
+	s.planLimitations(before, after, p.stack)
+	r.Checkpoint = s.planCheckpoint(before, r, written)
+	r.Restore, err = s.planRestore(ctx, before, after, r)
+	if err != nil {
+		return err
+	}
+
+	planned := &cluster.Stack{ID: p.stack.ID, Rollout: r}
+	s.out.Stages = rollout.Look(before, planned, r.StartedAt).Stages(&cluster.Outcome{})
+	return nil
+}
