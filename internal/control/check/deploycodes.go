@@ -66,9 +66,10 @@ const (
 // The codes of what the nodes' volumes mean for a deploy.
 const (
 	MissingVolume        code = "missing-volume"         // no node has an external volume
+	IncompleteVolume     code = "incomplete-volume"      // some nodes that suit its services lack it
 	ForeignVolume        code = "foreign-volume"         // an operator would get the data of another stack
 	AdoptedVolume        code = "adopted-volume"         // services start on the one node that has a volume
-	ScatteredVolume      code = "scattered-volume"       // several nodes have a volume, but not all
+	ScatteredVolume      code = "scattered-volume"       // several nodes have a volume of the file, but not all
 	ChangedVolumeOptions code = "changed-volume-options" // a deployed volume would get another driver or options
 	OldVolumeOptions     code = "old-volume-options"     // a node keeps a volume with other options
 )

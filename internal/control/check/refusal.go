@@ -44,6 +44,9 @@ func RefuseFindings(judged []shoalapi.PlanFinding) error {
 		if f.Remedy.Text != "" {
 			line += ": " + f.Remedy.Text
 		}
+		if f.Remedy.Allow != "" {
+			line += ". If you mean it, add --allow " + f.Remedy.Allow
+		}
 		lines = append(lines, line)
 	}
 	return Refuse(strings.Join(lines, "\n"), refused)

@@ -113,6 +113,7 @@ var table = map[shoalapi.FindingCode]row{
 	InMaintenance:     {warning, warning, warning},
 
 	MissingVolume:        {refusal, refusal, refusal},
+	IncompleteVolume:     {refusal, refusal, refusal},
 	ForeignVolume:        {refusal, refusal, refusal},
 	AdoptedVolume:        {note, note, note},
 	ScatteredVolume:      {warning, warning, warning},

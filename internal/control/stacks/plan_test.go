@@ -164,9 +164,12 @@ func (s *planScene) addService(request *shoalapi.Submission, words []string) {
 			"volume":      writingTo(value, ""),
 			"external":    mounting(value),
 			"host":        withHostFolder(value),
+			"on": func(spec *swarm.ServiceSpec) {
+				spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.id==" + value}}
+			},
 			"device": func(spec *swarm.ServiceSpec) {
-				driver := &mount.Driver{Options: map[string]string{"device": value}}
-				spec.TaskTemplate.ContainerSpec.Mounts[0].VolumeOptions.DriverConfig = driver
+				nfs := map[string]string{"type": "nfs", "o": "addr=192.0.2.1", "device": value}
+				spec.TaskTemplate.ContainerSpec.Mounts[0].VolumeOptions.DriverConfig = &mount.Driver{Options: nfs}
 			},
 		}[key]
 		if !isKnown {

@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // A task creates a volume that its node lacks, empty. So before a stack first mounts a volume, the leader asks the
@@ -50,7 +51,7 @@ type volumeSearch struct {
 
 // nodeVolumes is a node's answer in a [volumeSearch].
 type nodeVolumes struct {
-	id, name    string
+	*cluster.Node
 	hasAnswered bool
 	volumes     []volume.Volume
 }
@@ -82,7 +83,7 @@ func (s *submission) searchVolumes(ctx context.Context, m *control.Manager, snap
 	asking.SetLimit(maxVolumeSearches)
 	for i, n := range nodes {
 		answer := &search.nodes[i]
-		answer.id, answer.name = n.ID, n.Description.Hostname
+		answer.Node = n
 		if n.Status.State != swarm.NodeStateReady {
 			continue
 		}
@@ -172,7 +173,7 @@ func (search volumeSearch) findHolders(matches func(volume.Volume) bool) []nodeV
 func listNodeNames(nodes []nodeVolumes) string {
 	var names []string
 	for _, n := range nodes {
-		names = append(names, n.name)
+		names = append(names, n.Description.Hostname)
 	}
 	return text.ListSome(names, maxListedNodes)
 }
@@ -254,14 +255,38 @@ func (s *submission) planExternalVolume(name string) string {
 		})
 	case len(holders) == len(search.nodes): // a task finds it wherever it starts
 	case len(holders) == 1 && len(mounters) == 0:
-		s.report(check.AdoptedVolume, "External volume %s is on %s.", name, holders[0].name)
-		return holders[0].id
-	default:
-		s.report(check.ScatteredVolume, "external volume %s is only on %s, and starts empty on another node: "+
-			"create it on each node, or keep its services there with a placement constraint",
-			name, listNodeNames(holders))
+		s.report(check.AdoptedVolume, "External volume %s is on %s.", name, listNodeNames(holders))
+		return holders[0].ID
+	case s.mayStartWithout(name, holders):
+		s.add(shoalapi.PlanFinding{
+			Code: check.IncompleteVolume,
+			Text: fmt.Sprintf("external volume %s is only on %s, and would start empty on another node",
+				name, listNodeNames(holders)),
+			Remedy: shoalapi.Remedy{
+				Text:  "create it on each node, or keep its services there with a placement constraint",
+				Allow: shoalapi.AllowData,
+			},
+		})
 	}
 	return ""
+}
+
+// mayStartWithout reports whether a service that mounts a volume could get a node that is not among its holders.
+func (s *submission) mayStartWithout(name string, holders []nodeVolumes) bool {
+	for _, submitted := range s.Services {
+		if !slices.Contains(listVolumeSources([]swarm.ServiceSpec{submitted.Spec}), name) {
+			continue
+		}
+
+		service := &cluster.Service{Service: swarm.Service{Spec: submitted.Spec}}
+		for _, n := range s.volumes.nodes {
+			hasVolume := slices.ContainsFunc(holders, func(holder nodeVolumes) bool { return holder.ID == n.ID })
+			if !hasVolume && n.Spec.Availability != swarm.NodeAvailabilityDrain && homes.Suits(n.Node, service) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // planImportedVolume returns the ID of the one node on which a user has created a volume of the stack, or "".
@@ -275,8 +300,8 @@ func (s *submission) planImportedVolume(name string) string {
 	case 0, len(s.volumes.nodes): // a task finds the same wherever it starts
 	case 1:
 		s.report(check.AdoptedVolume, "Volume %s exists on %s, so its services start with that data.",
-			name, holders[0].name)
-		return holders[0].id
+			name, listNodeNames(holders))
+		return holders[0].ID
 	default:
 		s.report(check.ScatteredVolume, "volume %s exists on %s, and starts empty on another node: "+
 			"to choose its data, first run 'shoal volume adopt NODE %[1]s'", name, listNodeNames(holders))
@@ -292,7 +317,7 @@ func (s *submission) reportOldOptions() {
 			changes := control.DescribeDriverChanges(mount.Driver{Name: v.Driver, Options: v.Options}, wanted)
 			if isConfigured && changes != "" {
 				s.report(check.OldVolumeOptions, "volume %s exists on node %s with different %s; %s",
-					v.Name, n.name, changes, control.VolumeOptionsAdvice)
+					v.Name, n.Description.Hostname, changes, control.VolumeOptionsAdvice)
 			}
 		}
 	}
