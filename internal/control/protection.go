@@ -26,6 +26,19 @@ func IsProtected(snap *store.Snapshot, name string) bool {
 
 // DescribeStack returns what the check for losses needs to know of the named stack, if it has these specs.
 func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs rollout.Specs) losses.Stack {
+	stack, view := describeStackAlone(snap, name, specs), visible.To(ctx)
+	for s := range store.List[*cluster.Service](snap) {
+		if s.Spec.Labels[cluster.LabelStack] != name {
+			stack.Neighbors = append(stack.Neighbors, describeNeighbor(view, snap, s))
+		}
+	}
+
+	stack.FormerNeighbors = listFormerNeighbors(ctx, snap, name)
+	return stack
+}
+
+// describeStackAlone is [DescribeStack] without the other stacks.
+func describeStackAlone(snap *store.Snapshot, name string, specs rollout.Specs) losses.Stack {
 	stack := losses.Stack{Specs: specs, Former: FormerServices(snap, name), Secrets: map[string][]byte{}}
 	for _, spec := range specs {
 		for id := range cluster.SecretAndConfigIDs(&spec.TaskTemplate) {
@@ -48,14 +61,7 @@ func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs
 	slices.Sort(stack.Checkpointed)
 	stack.Checkpointed = slices.Compact(stack.Checkpointed) // one name can have a record for each node
 
-	view := visible.To(ctx)
-	for s := range store.List[*cluster.Service](snap) {
-		if s.Spec.Labels[cluster.LabelStack] != name {
-			stack.Neighbors = append(stack.Neighbors, describeNeighbor(view, snap, s))
-		}
-	}
-
-	stack.FormerNeighbors, stack.IsInMaintenance = listFormerNeighbors(ctx, snap, name), snap.Maintenance(name) != nil
+	stack.IsInMaintenance = snap.Maintenance(name) != nil
 	return stack
 }
 
@@ -289,7 +295,13 @@ func checkServiceLosses(
 		before, after = StackSpecs(snap, stack), StackSpecs(snap, stack)
 	}
 
-	changed := DescribeStack(ctx, snap, stack, after)
+	// Only a protected neighbor can refuse the change. Without one, the cost must not grow with the swarm.
+	describe := func(specs rollout.Specs) losses.Stack { return describeStackAlone(snap, stack, specs) }
+	if hasProtectedStack(snap) {
+		describe = func(specs rollout.Specs) losses.Stack { return DescribeStack(ctx, snap, stack, specs) }
+	}
+
+	changed := describe(after)
 	for other := range after {
 		if other != name {
 			changed.Leftovers = append(changed.Leftovers, other)
@@ -305,8 +317,7 @@ func checkServiceLosses(
 			return nil, nil
 		}
 	}
-	had := DescribeStack(ctx, snap, stack, before)
-	return judgeLosses(snap, stack, had, changed, findGainedOutboundAccess(snap, s, old)...)
+	return judgeLosses(snap, stack, describe(before), changed, findGainedOutboundAccess(snap, s, old)...)
 }
 
 // checkSecretLosses checks a new version of a secret as if the stack's services had it already. Docker's deploy stores
