@@ -1,6 +1,6 @@
 // Package stack has the commands for stacks: `deploy`, `compose`, and what Shoal adds to Docker's `stack`. They turn
-// flags into the options of package deploy, or into an operation of the leader (operations.go). So does the child through which a manager deploys for
-// Git and for the console (child.go).
+// flags into the options of package deploy, or into an operation of the leader (operations.go). The child
+// through which a manager deploys for Git and for the console uses package deploy too (child.go).
 package stack
 
 import (
