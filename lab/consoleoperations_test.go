@@ -185,6 +185,7 @@ func (s diaryStory) stopAndStart() {
 	s.Press("Stop")
 	s.See("diary_db stopped 0/0", "diary_web stopped 0/0")
 	s.SeeNo("under way")
+	s.SeeNo("failed") // although the stop may have cut the last restart short
 	s.SeeIn("[aria-label=Volumes]", "diary_data", "diary_db")
 
 	s.Press("Start diary", "Start")

@@ -106,4 +106,11 @@ func TestTheStacksPageShowsAFailedOperation(t *testing.T) {
 		op := decode[wire.Stack](t, f.get(grants, "views/stack/shop"), http.StatusOK).Operations[0]
 		wantText(t, []any{op.Action, op.HasFailed, op.Failure}, want)
 	}
+
+	f.confirm("stop-stack", "shop")
+	for _, op := range decode[wire.Stack](t, f.get("admin", "views/stack/shop"), http.StatusOK).Operations {
+		if op.HasFailed {
+			t.Errorf("after a later stop, the page still shows %+v", op)
+		}
+	}
 }

@@ -94,7 +94,8 @@ func (r Reader) addRollout(out *wire.Stack) {
 	}
 }
 
-// addOperations adds the running operations, and the latest if it has failed. No client waits for those of the console.
+// addOperations adds the running operations, and those that have failed since the last change of a service. No client
+// waits for the operations of the console, so only this tells of their failure.
 func (r Reader) addOperations(out *wire.Stack) {
 	var all []*cluster.Operation
 	for op := range store.List[*cluster.Operation](r.Records) {
@@ -104,13 +105,18 @@ func (r Reader) addOperations(out *wire.Stack) {
 	}
 	slices.SortFunc(all, func(a, b *cluster.Operation) int { return cmp.Compare(a.BaseIndex, b.BaseIndex) })
 
-	for i, op := range all {
+	var changedAt uint64 // an index of the log
+	for _, svc := range r.Records.StackServices(out.Name) {
+		changedAt = max(changedAt, svc.Version.Index)
+	}
+
+	for _, op := range all {
 		failure := strings.TrimSpace(strings.Join(op.Errors, "\n") + "\n" + op.Failure)
 		row := wire.Operation{Action: op.Action, CreatedAt: op.CreatedAt, HasFailed: !op.IsRunning() && failure != ""}
 		if row.HasFailed && r.Person.May(roles.Operate, out.Name) {
 			row.Failure = failure
 		}
-		if op.IsRunning() || (row.HasFailed && i == len(all)-1) {
+		if op.IsRunning() || (row.HasFailed && op.Version.Index > changedAt) {
 			out.Operations = append(out.Operations, row)
 		}
 	}

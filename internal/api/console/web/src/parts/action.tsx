@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { asFailure, Failure, post } from "../api";
 import { useObstacle } from "../live";
 import type { Change, Input, Preview } from "../wire";
-import { type Children, ErrorNotice, Notice, Prose } from "./basics";
+import { type Children, ErrorNotice, Notice } from "./basics";
 import { closeDialog, Dialog, openDialog, showToast } from "./dialog";
 import { type Controls, needsConsent, PlanFindings } from "./findings";
 import { readForm, type Values } from "./form";
@@ -141,7 +141,8 @@ export function PlanView({
 }) {
   // A refusal that comes without a plan cannot be allowed, so its message has to say what else to do.
   const causes = error?.findings?.every((f) => !f.Remedy?.Allow) ? error.findings : undefined;
-  const findings = causes ?? preview?.Findings ?? [];
+  const warnings = (preview?.Warnings ?? []).map((Text) => ({ Code: "", Severity: "warning", Text }));
+  const findings = causes ?? [...(preview?.Findings ?? []), ...warnings];
 
   return (
     <div class="column" aria-live="polite">
@@ -156,11 +157,6 @@ export function PlanView({
         controls={controls}
       />
       <OpenDatabases databases={preview?.OpenDatabases ?? []} opened={opened} onOpen={open} />
-      {preview?.Warnings?.map((text) => (
-        <Notice tone="warning">
-          <Prose text={text} />
-        </Notice>
-      ))}
       <Changes list={preview?.Changes} />
       {preview && !preview.Changes?.length && !findings.some(needsConsent) && (
         <p class="muted">This changes nothing.</p>

@@ -121,7 +121,7 @@ export function PlanFindings(props: FindingsProps) {
         </Notice>
       ))}
       {notes.length > 0 && (
-        <ul class="card changes">
+        <ul class="card notes">
           {notes.map((finding) => (
             <li>
               <Finding finding={finding} of={props} />

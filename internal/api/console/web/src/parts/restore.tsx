@@ -117,7 +117,7 @@ export function RollBackWithDataButton({ stack, point }: { stack: string; point?
   const title = point ? `Roll back with data to ${point}` : "Roll back with data instead";
   const verb = "Roll back with data";
   return (
-    <DialogButton text={verb} label={title}>
+    <DialogButton text={point ? verb : title} label={title}>
       <PlanDialog
         action="rollback-with-data"
         title={title}
