@@ -12,6 +12,10 @@ import (
 // service_started.
 const labelDependsOn = "shoal.depends-on"
 
+// LabelRestartsWith is the service label that lists, separated by commas, the dependencies whose restart includes the
+// service. It stands for `restart: true` in depends_on.
+const LabelRestartsWith = "shoal.restarts-with"
+
 // The conditions of a dependency.
 const (
 	ServiceStarted   = "service_started"                // its tasks have been started

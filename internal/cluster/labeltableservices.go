@@ -165,6 +165,11 @@ var taskLabels = []LabelInfo{
 		Summary: "The first tasks [wait for these services](../guides/stacks.md#start-order)",
 	},
 	{
+		Name:    LabelRestartsWith,
+		Values:  "List of services",
+		Summary: "Set by a deploy for `restart: true` in `depends_on`. A restart of these services includes this one",
+	},
+	{
 		Name:    "shoal.data",
 		Choices: []string{"follow", "any"},
 		Default: "The swarm's label",

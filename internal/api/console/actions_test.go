@@ -114,7 +114,7 @@ func TestRolesOfActions(t *testing.T) {
 		"deploy": "shop", "rollback-stack": "shop", "remove-stack": "shop", "silence": "shop", "unsilence": "shop",
 		"start": "shop_api", "stop": "shop_api", "remove": "shop_api", "remove-secret": "shop_api",
 		"start-stack": "shop", "stop-stack": "shop", "restart-stack": "shop",
-		"remove-variables": "shop",
+		"remove-variables":  "shop",
 		"begin-maintenance": "shop", "end-maintenance": "shop",
 		"sync-stack": "shop", "promote": "shop_api", "protect-stack": "shop", "change-variables": "shop",
 		"create-from-git": "shop", "change-git-settings": "shop", "disconnect-git": "shop", "rollback-with-data": "shop",

@@ -31,8 +31,9 @@ type OperationRequest struct {
 
 	// OnlyDependencies starts the stopped services that the named ones need, and not those themselves.
 	OnlyDependencies bool `json:",omitempty"`
-	// Also and Except name services that a restart adds or leaves out. Unknown names and jobs do not count.
-	Also   []string `json:",omitempty"`
+	// SkipsDependents keeps a restart from including the services that have `restart: true` for the named ones.
+	SkipsDependents bool `json:",omitempty"`
+	// Except names services that a restart leaves out.
 	Except []string `json:",omitempty"`
 
 	// Removal is only for the kind "remove".

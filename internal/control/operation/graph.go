@@ -3,6 +3,7 @@ package operation
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -88,6 +89,24 @@ func (g *graph) findStoppedDependencies(services []*cluster.Service) serviceSet 
 		}
 	}
 	return stopped
+}
+
+// addRestartedDependents adds the services whose depends_on asks for a restart together with one in the set.
+func (g *graph) addRestartedDependents(restarting serviceSet) {
+	isRestarting := func(name string) bool {
+		dependency := g.find(strings.TrimSpace(name))
+		return dependency != nil && restarting[dependency.ID]
+	}
+
+	for hasGrown := true; hasGrown; {
+		hasGrown = false
+		for _, s := range g.services {
+			follows := slices.ContainsFunc(strings.Split(s.Spec.Labels[cluster.LabelRestartsWith], ","), isRestarting)
+			if follows && !restarting[s.ID] && !cluster.IsJob(&s.Spec) {
+				restarting[s.ID], hasGrown = true, true
+			}
+		}
+	}
 }
 
 // findMigrations returns the services for whose completion another waits.

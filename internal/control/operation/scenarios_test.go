@@ -140,6 +140,8 @@ func newSpec(words []string) (spec swarm.ServiceSpec) {
 			container.Image = "v:2"
 		case "needs":
 			spec.Labels["shoal.depends-on"] = value + ":service_healthy"
+		case "restarts-with":
+			spec.Labels[cluster.LabelRestartsWith] = value
 		case "replicas":
 			_, _ = fmt.Sscan(value, spec.Mode.Replicated.Replicas) // the transcript shows a bad number
 		case "global":

@@ -43,10 +43,8 @@ func (p *planner) planStart(chosen []*cluster.Service) [][]cluster.OperationStep
 // planRestart replaces the tasks of each service by its update policy, and starts the stopped services.
 func (p *planner) planRestart(chosen []*cluster.Service) [][]cluster.OperationStep {
 	restarting := newServiceSet(p.keepLasting(chosen))
-	for _, name := range p.request.Also {
-		if s := p.graph.find(name); s != nil && !cluster.IsJob(&s.Spec) {
-			restarting[s.ID] = true
-		}
+	if p.request.Kind == cluster.OperationRestart && len(p.request.Services) > 0 && !p.request.SkipsDependents {
+		p.graph.addRestartedDependents(restarting)
 	}
 	for _, name := range p.request.Except {
 		if s := p.graph.find(name); s != nil {

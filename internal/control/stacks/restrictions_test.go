@@ -145,7 +145,7 @@ var labelsWithoutRestriction = map[string]string{
 	"how admitted traffic is handled":                      "http.log http.raw-path publish.masquerade sticky",
 
 	"where and when tasks run": `together volumes-from depends-on data data.overlap data.compatible
-		rebalance schedule schedule.timezone
+		restarts-with rebalance schedule schedule.timezone
 		schedule.concurrency schedule.deadline schedule.suspend autoscale.max autoscale.min autoscale.cpu
 		autoscale.memory autoscale.connections autoscale.up-window autoscale.down-window autoscale.up-step
 		autoscale.down-step autoscale.tolerance sleep-after`,

@@ -81,6 +81,7 @@ var wholeKeys = map[string]string{
 	"ContainerLabels[shoal.privileged]": "privileged",
 	"EndpointSpec.Mode":                 "deploy.endpoint_mode",
 	"Labels[com.docker.stack.image]":    "image",
+	"Labels[shoal.restarts-with]":       "depends_on",
 	"Labels[shoal.depends-on]":          "depends_on",
 	"Labels[shoal.volumes-from]":        "volumes_from",
 	"Mode.Replicated.Replicas":          "deploy.replicas",

@@ -47,6 +47,7 @@ func listExpectations() map[string]verb {
 		"served":           (*stackUser).expectServed,
 		"no-refusal":       (*stackUser).expectNoRefusal,
 		"dumps":            (*stackUser).expectDumps,
+		"no-operation":     (*stackUser).expectNoOperation,
 		"no-preview":       (*stackUser).expectNoPreview,
 	} {
 		verbs["expect "+name] = verb{passing, func(u *stackUser, s step) error { return s.apply(check(u, s)) }}
@@ -349,6 +350,16 @@ func (u *stackUser) expectNoPreview(step) error {
 
 	if p := u.findProcess(func(p *appProcess) bool { return p.isAlive() && p.isOfPreview() }); p != nil {
 		return fmt.Errorf("%s runs", p.task)
+	}
+	return nil
+}
+
+// expectNoOperation wants each start, stop, restart and removal to have succeeded.
+func (u *stackUser) expectNoOperation(step) error {
+	for op := range store.List[*cluster.Operation](u.world.snapshot()) {
+		if op.IsRunning() || op.Failure != "" {
+			return fmt.Errorf("a %s has made %d steps, and has the failure %q", op.Action, op.Made, op.Failure)
+		}
 	}
 	return nil
 }

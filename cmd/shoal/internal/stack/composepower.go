@@ -60,11 +60,7 @@ func (p *project) newRestartCommand() *cobra.Command {
 	cmd := p.newPowerCommand("restart", "Restart services by their update policy, without their pre_start hooks",
 		func(ctx context.Context, flags *pflag.FlagSet, names []string) error {
 			r := p.newRequest(cluster.OperationRestart, names)
-			names = p.resolveOutlineNames(ctx, names)
-			if len(names) > 0 && !isSet(flags, "no-deps") {
-				r.Also = p.listRestartedDependents(ctx, names)
-			}
-
+			r.SkipsDependents = isSet(flags, "no-deps")
 			plan, err := p.operator().send(ctx, r)
 			if err != nil {
 				return err
@@ -72,7 +68,7 @@ func (p *project) newRestartCommand() *cobra.Command {
 
 			p.operator().printWarnings(plan.Findings)
 			printNotes(p.cli.Err(), plan.Findings)
-			p.warnOfDrift(ctx, names, "", "A restart does not apply the folder. ")
+			p.warnOfDrift(ctx, p.resolveOutlineNames(ctx, names), "", "A restart does not apply the folder. ")
 			return p.operator().follow(ctx, plan)
 		})
 	cmd.Flags().Bool("no-deps", false, "Do not restart the dependents that have 'restart: true' in depends_on")
@@ -93,19 +89,6 @@ func (p *project) resolveOutlineNames(ctx context.Context, names []string) []str
 		}
 	}
 	return names
-}
-
-// listRestartedDependents returns the services whose depends_on asks for a restart together with the named ones.
-func (p *project) listRestartedDependents(ctx context.Context, names []string) []string {
-	outline, all := p.readOutline(ctx), slices.Clone(names)
-	for i := 0; i < len(all); i++ {
-		for _, service := range outline.Keys("services") {
-			if outline.RestartsWith(service, all[i]) && !slices.Contains(all, service) {
-				all = append(all, service)
-			}
-		}
-	}
-	return all[len(names):]
 }
 
 func (p *project) newStopCommand() *cobra.Command {

@@ -1,12 +1,15 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // These service labels carry Compose settings that docker/cli ignores; see internal/cluster.
@@ -79,6 +82,11 @@ type adapter struct {
 type dependency struct {
 	service, condition string
 	required           bool
+	restart            *bool // nil if the file does not say
+}
+
+func newDependency(service string) dependency {
+	return dependency{service: service, condition: conditions[0], required: true}
 }
 
 func newAdapter(opts Options, dir string) *adapter {
@@ -251,11 +259,11 @@ func (a *adapter) readDependencies(name string) {
 					continue
 				}
 
-				all = append(all, dependency{a.text(target), conditions[0], true})
+				all = append(all, newDependency(a.text(target)))
 			}
 		case map[string]any:
 			for _, target := range slices.Sorted(maps.Keys(v)) {
-				dep := dependency{target, conditions[0], true}
+				dep := newDependency(target)
 				long, ok := v[target].(map[string]any)
 				if !ok {
 					msg := fmt.Sprintf("services.%s.depends_on.%s must be a mapping", name, target)
@@ -268,6 +276,10 @@ func (a *adapter) readDependencies(name string) {
 
 				if r, ok := long["required"].(bool); ok {
 					dep.required = r
+				}
+
+				if r, ok := long["restart"]; ok {
+					dep.restart = new(a.text(r) == "true")
 				}
 
 				a.checkDependencyKeys(long, "services", name, "depends_on", target)
@@ -291,8 +303,11 @@ func (a *adapter) readDependencies(name string) {
 		}
 
 		if a.isDefined(dep.service) { // a later file overrides an earlier one
-			others := slices.DeleteFunc(a.deps[name], func(o dependency) bool { return o.service == dep.service })
-			a.deps[name] = append(others, dep)
+			isSame := func(o dependency) bool { return o.service == dep.service }
+			if i := slices.IndexFunc(a.deps[name], isSame); i >= 0 {
+				dep.restart = cmp.Or(dep.restart, a.deps[name][i].restart)
+			}
+			a.deps[name] = append(slices.DeleteFunc(a.deps[name], isSame), dep)
 		}
 	}
 }
@@ -435,11 +450,18 @@ func (a *adapter) labelDependencies() {
 	for name, deps := range a.deps {
 		a.order[name].sortDependencies(deps)
 
-		var terms []string
+		var terms, restartsWith []string
 		for _, dep := range deps {
 			terms = append(terms, dep.service+":"+dep.condition)
+			if dep.restart != nil && *dep.restart {
+				restartsWith = append(restartsWith, dep.service)
+			}
 		}
+
 		a.setLabel(name, labelDependsOn, strings.Join(terms, ","))
+		if len(restartsWith) > 0 {
+			a.setLabel(name, cluster.LabelRestartsWith, strings.Join(restartsWith, ","))
+		}
 	}
 }
 

@@ -57,11 +57,6 @@ func (o Outline) ContainerName(service string) string {
 	return name
 }
 
-// RestartsWith reports whether a service's depends_on has `restart: true` for the dependency.
-func (o Outline) RestartsWith(service, dependency string) bool {
-	return fmt.Sprint(mappingAt(o.document, "services", service, "depends_on", dependency)["restart"]) == "true"
-}
-
 // SecretFiles returns the paths of the secrets that come from a file, by the secret's full name.
 func (o Outline) SecretFiles(stack string) map[string]string {
 	files := map[string]string{}

@@ -196,7 +196,7 @@ func (a *adapter) hasLabel(name, label string) bool {
 func (a *adapter) dependOn(name, target string) {
 	isTarget := func(d dependency) bool { return d.service == target }
 	if !a.hasLabel(name, labelDependsOn) && !slices.ContainsFunc(a.deps[name], isTarget) {
-		a.deps[name] = append(a.deps[name], dependency{target, conditions[0], true})
+		a.deps[name] = append(a.deps[name], newDependency(target))
 	}
 }
 
