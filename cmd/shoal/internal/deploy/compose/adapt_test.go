@@ -27,7 +27,8 @@ func TestAdapt(t *testing.T) {
 				"services: {a: {depends_on: {b: {condition: service_healthy}, c: {condition: service_started, required: false}, " +
 					"d: {condition: service_completed_successfully, restart: true}}}, b: {}, d: {}}",
 			},
-			want: []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,d:service_completed_successfully'}}}, b: {}, d: {}}"},
+			want: []string{"services: {a: {deploy: {labels: {shoal.depends-on: 'b:service_healthy,d:service_completed_successfully', " +
+				"shoal.restarts-with: d}}}, b: {}, d: {}}"},
 		},
 		"in two files": {
 			files: []string{"services: {a: {depends_on: [b]}, b: {}, c: {}}",
