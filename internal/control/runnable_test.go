@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -155,7 +154,7 @@ func TestRollbackToSettingsThatAreNowRefused(t *testing.T) {
 	}
 }
 
-func TestChangedVolumeOptionsAreRefused(t *testing.T) {
+func TestChangedVolumeOptionsAreNamed(t *testing.T) {
 	c, s := controltest.New(t, fakeRegistry{})
 	withDevice := func(device string) swarm.ServiceSpec {
 		m := mount.Mount{Type: "volume", Source: "data", Target: "/v"}
@@ -168,14 +167,11 @@ func TestChangedVolumeOptionsAreRefused(t *testing.T) {
 	}
 	mustCreate(t, c, withDevice("/dev/a"))
 
-	for _, device := range []string{"/dev/a", "/dev/b"} {
+	for want, device := range []string{"/dev/a", "/dev/b"} {
 		old, _ := s.Snapshot().ServiceByName("web")
 		resp, err := c.UpdateService(t.Context(), "web", old.Version.Index, withDevice(device), control.UpdateOptions{})
-		if isRefused := errdefs.IsFailedPrecondition(err); isRefused != (device == "/dev/b") {
-			t.Errorf("%s: got the error %v, want a refusal only of another device", device, err)
-		}
-		if device == "/dev/a" && (err != nil || len(resp.Warnings) > 0) {
-			t.Errorf("%s: got %+v and the error %v, want neither a warning nor an error", device, resp, err)
+		if err != nil || len(resp.Warnings) != want {
+			t.Errorf("%s: %+v, %v", device, resp, err)
 		}
 	}
 }

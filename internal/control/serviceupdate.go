@@ -272,11 +272,7 @@ func (m *Manager) updateService(
 		}
 
 		if !m.isDeploy { // a deploy checks all its services at once
-			changed, err := checkVolumeOptionsOf(tx.Snapshot, s, old, opts)
-			if err != nil {
-				return cmp.Or(checkRole(ctx, tx.Snapshot, store.Event{Kind: s.Kind(), Old: old, New: s}), err)
-			}
-			warnings = append(warnings, changed...)
+			warnings = append(warnings, warnOfVolumeOptions(tx.Snapshot, s, old)...)
 		}
 		if !opts.isDeploy {
 			for _, loss := range findGainedOutboundAccess(tx.Snapshot, s, old) {

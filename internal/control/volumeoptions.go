@@ -62,13 +62,8 @@ func DescribeDriverChanges(old, next mount.Driver) string {
 func FindChangedVolumes(
 	deployed rollout.Specs,
 	next []swarm.ServiceSpec,
-	goesBack bool,
+	code shoalapi.FindingCode,
 ) (found []shoalapi.PlanFinding) {
-	code := check.ChangedVolumeOptions
-	if goesBack {
-		code = check.OldVolumeOptions
-	}
-
 	wanted := ListDeclaredVolumes(next...)
 	for _, spec := range deployed {
 		for name, driver := range ListDeclaredVolumes(spec) {
@@ -91,13 +86,12 @@ func FindChangedVolumes(
 	return found
 }
 
-// checkVolumeOptionsOf judges the findings of [FindChangedVolumes] for the update of a single service. snap is the
-// cluster state without the update.
-func checkVolumeOptionsOf(snap *store.Snapshot, s, old *cluster.Service, opts UpdateOptions) ([]string, error) {
-	declared := ListDeclaredVolumes(s.Spec)
+// warnOfVolumeOptions returns the findings of [FindChangedVolumes] for the update of a single service. They only warn,
+// because Swarm accepts such an update, and scripts rely on that. snap is the cluster state without the update.
+func warnOfVolumeOptions(snap *store.Snapshot, s, old *cluster.Service) (warnings []string) {
 	isSame := func(a, b mount.Driver) bool { return DescribeDriverChanges(a, b) == "" }
-	if maps.EqualFunc(declared, ListDeclaredVolumes(old.Spec), isSame) {
-		return nil, nil
+	if maps.EqualFunc(ListDeclaredVolumes(s.Spec), ListDeclaredVolumes(old.Spec), isSame) {
+		return nil
 	}
 
 	deployed := rollout.Specs{old.Spec.Name: old.Spec}
@@ -105,10 +99,8 @@ func checkVolumeOptionsOf(snap *store.Snapshot, s, old *cluster.Service, opts Up
 		deployed = StackSpecs(snap, stack)
 	}
 
-	var warnings []string
-	var judged []shoalapi.PlanFinding
-	for _, f := range FindChangedVolumes(deployed, []swarm.ServiceSpec{s.Spec}, opts.Back.GoesBack()) {
-		warnings, judged = append(warnings, f.Text), append(judged, check.Caller{IsDockerCommand: true}.Judge(f))
+	for _, f := range FindChangedVolumes(deployed, []swarm.ServiceSpec{s.Spec}, check.OldVolumeOptions) {
+		warnings = append(warnings, f.Text)
 	}
-	return warnings, check.RefuseFindings(judged)
+	return warnings
 }

@@ -220,7 +220,7 @@ func TestALeftoverServiceMayDisagreeAboutAVolume(t *testing.T) {
 
 	deployed := map[string]swarm.ServiceSpec{"leftover": on("/a"), "db": on("/b")}
 	for device, want := range map[string]int{"/b": 0, "/c": 2} {
-		if got := control.FindChangedVolumes(deployed, []swarm.ServiceSpec{on(device)}, false); len(got) != want {
+		if got := control.FindChangedVolumes(deployed, []swarm.ServiceSpec{on(device)}, ""); len(got) != want {
 			t.Errorf("%s: got the findings %v, want %d", device, got, want)
 		}
 	}

@@ -40,10 +40,14 @@ func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
 		return
 	}
 
+	remedy := shoalapi.Remedy{Allow: shoalapi.AllowData}
+	if restore.HasCheckpointOf(snap, s.stack, s.out.RolledBackTo) {
+		remedy.Action, remedy.Targets = shoalapi.ActionRollBackWithData, []string{s.stack}
+	}
 	s.add(shoalapi.PlanFinding{
 		Code:   check.UntestedData,
 		Text:   risk,
-		Remedy: shoalapi.Remedy{Allow: shoalapi.AllowData},
+		Remedy: remedy,
 	})
 }
 

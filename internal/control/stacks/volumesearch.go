@@ -185,7 +185,11 @@ func (s *submission) planVolumes(ctx context.Context, snap *store.Snapshot) ([]c
 	search, first := s.volumes, len(s.out.Findings)
 	specs := slices.Collect(maps.Values(s.specs()))
 	if s.cause != transition.Comparison {
-		s.add(control.FindChangedVolumes(control.StackSpecs(snap, s.stack), specs, !s.cause.IsDeploy())...)
+		code := check.OldVolumeOptions
+		if s.cause.IsDeploy() {
+			code = check.ChangedVolumeOptions
+		}
+		s.add(control.FindChangedVolumes(control.StackSpecs(snap, s.stack), specs, code)...)
 	}
 	s.reportOldOptions()
 
