@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/api/console"
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
@@ -244,4 +246,18 @@ func TestConsoleNamesTheServicesThatAnEditKeeps(t *testing.T) {
 
 	shorter.Prune = true
 	c.apply("deploy", shorter, `"Action":"remove","Name":"shop_api"`)
+}
+
+func TestConsoleKeepsExternalSecrets(t *testing.T) {
+	c := newOperatorConsole(t)
+	name := swarm.Annotations{Name: "shop_outside", Labels: map[string]string{cluster.LabelStack: "shop"}}
+	if _, err := c.ctl.CreateSecret(t.Context(), swarm.SecretSpec{Annotations: name, Data: []byte("key")}); err != nil {
+		t.Fatal(err)
+	}
+
+	text := "secrets: {shop_outside: {external: true}}\nservices:\n  api: {image: 'api:1', secrets: [shop_outside]}\n"
+	files := &wire.Input{Target: "shop", Files: []wire.File{{Name: "shop.yaml", Text: text}}}
+	c.apply("deploy", files)
+	c.apply("remove-stack", &wire.Input{Target: "shop"}, "Keeping secret shop_outside")
+	c.apply("deploy", files)
 }

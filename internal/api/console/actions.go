@@ -134,6 +134,7 @@ type call struct {
 	findings []shoalapi.PlanFinding
 
 	openDatabases []shoalapi.OpenDatabase
+	removal       shoalapi.Removal // what the stack's stored files tell
 	revocation    shoalapi.Revocation
 	plan          *wire.Preview // of a planned action
 }

@@ -42,6 +42,7 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	case last.Applied:
 		c.warnings = append(c.warnings, last.Warnings...)
 		c.findings, c.openDatabases = append(c.findings, last.Findings...), last.OpenDatabases
+		c.removal = last.Removal
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the change of the stack took longer than %s: check what state it is in", actionTimeout)

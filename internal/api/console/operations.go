@@ -39,6 +39,14 @@ func operate(kind cluster.OperationAction) func(context.Context, *call) (string,
 			request.Services = []string{c.target.name}
 		}
 
+		// The stack's stored Compose files say what is external, and only the client reads such files.
+		if kind == cluster.OperationRemove && !c.target.isService && c.base.LatestRevision(c.target.stack) > 0 {
+			if err := c.editStack(ctx, shoalapi.StackEdit{DescribesRemoval: true}); err != nil {
+				return "", err
+			}
+			request.Removal = c.removal
+		}
+
 		var plan shoalapi.OperationPlan
 		if err := c.api.do(ctx, http.MethodPost, path, request, &plan); err != nil {
 			return "", err

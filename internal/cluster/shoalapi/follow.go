@@ -108,6 +108,8 @@ type StackEdit struct {
 	Rollback *Rollback `json:",omitempty"`
 	// Variables asks for a change of the stored variables, in place of a deploy of Files.
 	Variables *VariableEdit `json:",omitempty"`
+	// DescribesRemoval only asks what the stack's stored files tell about its removal.
+	DescribesRemoval bool `json:",omitempty"`
 
 	Files, Attachments []cluster.File
 	Prune              bool     `json:",omitempty"`
@@ -173,6 +175,8 @@ type ChildReport struct {
 	// Error, Findings has the causes of the edit's refusal.
 	Findings      []PlanFinding  `json:",omitempty"`
 	OpenDatabases []OpenDatabase `json:",omitempty"`
+	// Removal goes with Applied, for [StackEdit.DescribesRemoval].
+	Removal Removal `json:"Removal,omitzero"`
 	// Converged and Error end a deploy.
 	Converged bool   `json:",omitempty"`
 	Error     string `json:",omitempty"`

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
@@ -49,7 +51,26 @@ func FindRemains(snap *store.Snapshot, nodeID string) (r Remains) {
 			r.Idle = append(r.Idle, v.Name)
 		}
 	}
+
+	r.Idle = append(r.Idle, listGlobalVolumes(snap, nodeID)...)
 	return r
+}
+
+// listGlobalVolumes returns the volumes to which global services write on a node. The swarm does not track them.
+func listGlobalVolumes(snap *store.Snapshot, nodeID string) (names []string) {
+	node, exists := store.Get[*cluster.Node](snap, nodeID)
+	for s := range store.List[*cluster.Service](snap) {
+		if !exists || s.Spec.Mode.Global == nil || s.Spec.TaskTemplate.ContainerSpec == nil || !homes.Suits(node, s) {
+			continue
+		}
+
+		for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
+			if m.Type == mount.TypeVolume && m.Source != "" && cluster.HoldsData(m) {
+				names = append(names, m.Source)
+			}
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 // IsUnderWay reports whether tasks or volumes are still leaving the node by themselves.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -162,11 +163,17 @@ const maxNames = 10
 func (p *planner) listVolumes() (names []string) {
 	for _, s := range p.graph.services {
 		for _, m := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-			if keepsData(m) && !cluster.IsAnchor(m.Source) {
+			if isTemplate := strings.Contains(m.Source, "{{"); keepsData(m) && !isTemplate {
 				names = append(names, m.Source)
 			}
 		}
 	}
+
+	for _, v := range listOfStack[*cluster.Volume](p.Snap, p.Stack) {
+		names = append(names, v.Name)
+	}
+
+	names = slices.DeleteFunc(names, cluster.IsAnchor)
 	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/check"
+	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/lib/text"
@@ -88,6 +89,8 @@ func (p *planner) orderStart(
 			case !migrations[s.ID] || len(services) == 1:
 				// A rollback leaves a migration idle on purpose, and a deploy would run that of the failed release.
 				idle = append(idle, p.shorten(s))
+			default:
+				p.warnOfUnfinishedMigration(s)
 			}
 		}
 
@@ -121,22 +124,53 @@ func (s State) findReplicas(service *swarm.ServiceSpec, isMigration bool) (repli
 		hasItsCode := cluster.CodeOf(&spec) == cluster.CodeOf(service)
 		wentBack := r.WentBack && !r.WasLive && !slices.Contains(r.Stayed, service.Name)
 		switch {
-		case wentBack:
+		case wentBack, isMigration && s.isAheadOfDependents(r, service.Name):
 			hasFailedCode = hasFailedCode || hasItsCode
 		case hasItsCode:
 			return replicas
 		}
 	}
 
-	// An automatic rollback leaves a migration service its new code, which must not run again beside the old release.
+	// A revision that has not gone live leaves a migration service its new code, which must not run beside the old
+	// release.
 	if isMigration && hasFailedCode {
 		return 0
 	}
 	return replicas
 }
 
-// dropFailedMigrations returns the services without the migrations that have the code of a revision which was rolled
-// back, and would migrate the data beneath the earlier release. One that the user has named gets only a warning.
+// isAheadOfDependents reports whether a revision has ended before it has reached a service that waits for the named
+// migration, as when a user stops the stack in the middle of a deploy.
+func (s State) isAheadOfDependents(r Revision, migration string) bool {
+	if r.WasLive || !r.State.HasEnded() {
+		return false
+	}
+
+	return slices.ContainsFunc(s.Snap.StackServices(s.Stack), func(other *cluster.Service) bool {
+		spec, isPart := r.Content.Services[other.Spec.Name]
+		waits := slices.ContainsFunc(depends.ListNeeds(s.Snap, other), func(n depends.Need) bool {
+			return n.Service.Spec.Name == migration
+		})
+		return isPart && waits && cluster.CodeOf(&spec) != cluster.CodeOf(&other.Spec)
+	})
+}
+
+// warnOfUnfinishedMigration says so if a stopped migration stays idle because its deploy was cut short. Unlike a
+// rollback, that has told nobody about the data.
+func (p *planner) warnOfUnfinishedMigration(s *cluster.Service) {
+	if len(p.Revisions) == 0 {
+		return
+	}
+
+	if latest := p.Revisions[0]; !latest.WentBack && p.isAheadOfDependents(latest, s.Spec.Name) {
+		p.find(check.FailedMigration, shoalapi.Remedy{Action: shoalapi.ActionDeploy},
+			"%s does not run, because revision %d has not gone live. If it had begun to migrate the data, the earlier "+
+				"release now starts on that data. A deploy completes that revision.", p.shorten(s), latest.Number)
+	}
+}
+
+// dropFailedMigrations returns the services without the migrations that have the code of a revision which has not gone
+// live, and would migrate the data beneath the earlier release. One that the user has named gets only a warning.
 // [planner.orderStart] deals with those that are stopped.
 func (p *planner) dropFailedMigrations(services []*cluster.Service) (kept []*cluster.Service) {
 	migrations := p.graph.findMigrations()
@@ -152,7 +186,7 @@ func (p *planner) dropFailedMigrations(services []*cluster.Service) (kept []*clu
 			kept, outcome = append(kept, s), "migrates the data beneath the earlier release"
 		}
 		p.find(check.FailedMigration, shoalapi.Remedy{Action: shoalapi.ActionDeploy},
-			"%s has the code of a revision that was rolled back, and %s. A deploy tries that revision again.",
+			"%s has the code of a revision that was rolled back or stopped, and %s. A deploy tries that revision again.",
 			p.shorten(s), outcome)
 	}
 	return kept

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/operation"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
@@ -141,6 +142,9 @@ func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.Foll
 	}
 
 	return c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
+		if operation.IsBeingRemoved(d.snapshot(), stack) {
+			return refusal("%s", operation.DescribeRemoval(stack))
+		}
 		if needsKey {
 			if err := d.ensureDeployKey(ctx, stack); err != nil {
 				return err

@@ -56,7 +56,7 @@ func InspectStack(
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
 	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, measured.Reports, name),
 		describeBypasses(snap, name), describeOpenDatabases(snap, name),
-		describeAwaited(snap, name))
+		describeAwaited(snap, name), describeOperations(reader, snap, name))
 
 	var blockedRoutes map[string][]string
 	if !isBrief {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
@@ -119,7 +120,7 @@ func (d draft) operate(
 		Action:    r.Kind,
 		BaseIndex: before.Index(),
 		Stages:    plan.Stages,
-		Timeout:   cmp.Or(r.Timeout, defaultOperationTimeout),
+		Timeout:   cmp.Or(r.Timeout, chooseTimeout(before, stack, r.Kind)),
 		KillAfter: r.KillAfter,
 		MovedAt:   now,
 	}
@@ -141,6 +142,21 @@ func (d draft) operate(
 	op, _ = store.Get[*cluster.Operation](d.snapshot(), id)
 	plan.ID, plan.Progress = id, describeProgress(op)
 	return &plan, nil
+}
+
+// chooseTimeout returns the limit of each wait of an operation, unless its caller has chosen one. A task may use its
+// stop_grace_period twice: for its open requests, and after its stop signal.
+func chooseTimeout(snap *store.Snapshot, stack string, action cluster.OperationAction) time.Duration {
+	var grace time.Duration
+	for _, s := range snap.StackServices(stack) {
+		task := cluster.Task{Task: swarm.Task{Spec: s.Spec.TaskTemplate}}
+		grace = max(grace, task.StopGracePeriod())
+	}
+
+	if action == cluster.OperationStart {
+		return defaultOperationTimeout
+	}
+	return max(defaultOperationTimeout, 2*grace+time.Minute)
 }
 
 func judgeAll(caller check.Caller, findings []shoalapi.PlanFinding) (judged []shoalapi.PlanFinding) {
@@ -227,6 +243,22 @@ func describeOperation(action cluster.OperationAction) string {
 		return "restart"
 	}
 	return string(action)
+}
+
+// describeOperations returns a line of a stack's status for each of its current operations.
+func describeOperations(reader visible.View, snap *store.Snapshot, stack string) (lines []string) {
+	for _, op := range operation.ListCurrent(snap, stack) {
+		switch name := describeOperation(op.Action); {
+		case op.IsRunning():
+			lines = append(lines, "A "+name+" is under way.")
+		case reader.SeesValues(stack): // a failure may quote a command
+			trouble := strings.ReplaceAll(operation.DescribeTrouble(op), "\n", "; ")
+			lines = append(lines, "The last "+name+" is incomplete: "+trouble)
+		default:
+			lines = append(lines, "The last "+name+" is incomplete.")
+		}
+	}
+	return lines
 }
 
 // listOperations returns a stack's operations. Of those that have ended, the oldest comes first.

@@ -163,6 +163,11 @@ func (search volumeSearch) ignores(v volume.Volume) bool {
 	return !isConfigured && !slices.Contains(search.external, v.Name) && !slices.Contains(search.importable, v.Name)
 }
 
+// listSilent returns the nodes that have not answered.
+func (search volumeSearch) listSilent() []nodeVolumes {
+	return slices.DeleteFunc(slices.Clone(search.nodes), func(n nodeVolumes) bool { return n.hasAnswered })
+}
+
 // findHolders returns the nodes that have a volume which matches.
 func (search volumeSearch) findHolders(matches func(volume.Volume) bool) []nodeVolumes {
 	return slices.DeleteFunc(slices.Clone(search.nodes), func(n nodeVolumes) bool {
@@ -247,8 +252,7 @@ func (s *submission) planExternalVolume(name string) string {
 	switch {
 	case len(holders) == 0:
 		advice := "check the name, or run 'shoal volume create " + name + "'"
-		silent := slices.DeleteFunc(slices.Clone(search.nodes), func(n nodeVolumes) bool { return n.hasAnswered })
-		if len(silent) > 0 {
+		if silent := search.listSilent(); len(silent) > 0 {
 			advice += "; no answer came from " + listNodeNames(silent)
 		}
 
@@ -301,7 +305,12 @@ func (s *submission) planImportedVolume(name string) string {
 	})
 
 	switch len(holders) {
-	case 0, len(s.volumes.nodes): // a task finds the same wherever it starts
+	case 0:
+		if silent := s.volumes.listSilent(); len(silent) > 0 {
+			s.report(check.ScatteredVolume, "volume %s starts empty, although no answer came from %s, which may have it",
+				name, listNodeNames(silent))
+		}
+	case len(s.volumes.nodes): // a task finds the same wherever it starts
 	case 1:
 		s.report(check.AdoptedVolume, "Volume %s exists on %s, so its services start with that data.",
 			name, listNodeNames(holders))

@@ -70,8 +70,8 @@ func keepRollbackTarget(snap *store.Snapshot, s, old *cluster.Service) {
 	s.WasOnlyOperated = old.WasOnlyOperated || old.PreviousSpec == nil || IsRollback(old) || !IsUnfinished(snap, old) ||
 		PhaseOf(old) == Paused
 
-	// The service has got its settings while it was stopped, and their rollback must not stop it again.
-	if s.PreviousSpec != nil && cluster.IsStopped(s.PreviousSpec) && cluster.IsStopped(&old.Spec) {
+	// A rollback must neither start a service that was stopped since, nor stop one that was started.
+	if s.PreviousSpec != nil && cluster.IsStopped(&s.Spec) != cluster.IsStopped(&old.Spec) {
 		s.PreviousSpec = new(*s.PreviousSpec)
 		s.PreviousSpec.Mode = s.Spec.Mode
 	}

@@ -280,6 +280,10 @@ func checkFollowed(stack *compose.Stack, job *shoalapi.GitDeploy) error {
 
 // edit makes a change that a user of the console has asked for. It does not wait for the rollout.
 func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
+	if job.DescribesRemoval {
+		return c.describeRemoval(ctx, job.Stack)
+	}
+
 	opts := deploy.Defaults(deploy.FromConsole)
 	opts.Stack, opts.Prune, opts.Allow, opts.AcceptsCorrections = job.Stack, job.Prune, job.Allow, job.AcceptCorrections
 	opts.Compose = (&compose.Bundle{Files: job.Files, Attachments: job.Attachments}).Options()
@@ -312,6 +316,16 @@ func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
 		OpenDatabases: done.OpenDatabases,
 	})
 	return nil
+}
+
+// describeRemoval reports the facts that `compose down` has without a folder.
+func (c *child) describeRemoval(ctx context.Context, stack string) (err error) {
+	report, p := shoalapi.ChildReport{Applied: true}, &project{cli: c.cli, name: stack}
+	report.Removal.ExternalSecrets, report.Removal.ExternalConfigs, err = p.findExternalObjects(ctx)
+	if err == nil {
+		c.report(report)
+	}
+	return err
 }
 
 // findKeptServices returns a finding if the stack has services that its files lack. Whoever deletes a service in the

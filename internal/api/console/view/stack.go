@@ -1,7 +1,6 @@
 package view
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -14,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/operation"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stacks"
 )
@@ -94,31 +94,14 @@ func (r Reader) addRollout(out *wire.Stack) {
 	}
 }
 
-// addOperations adds the running operations, and those that have failed since the last change of a service. No client
-// waits for the operations of the console, so only this tells of their failure.
+// addOperations adds the current operations. No client waits for those of the console, so only this tells of a failure.
 func (r Reader) addOperations(out *wire.Stack) {
-	var all []*cluster.Operation
-	for op := range store.List[*cluster.Operation](r.Records) {
-		if op.Stack == out.Name {
-			all = append(all, op)
-		}
-	}
-	slices.SortFunc(all, func(a, b *cluster.Operation) int { return cmp.Compare(a.BaseIndex, b.BaseIndex) })
-
-	var changedAt uint64 // an index of the log
-	for _, svc := range r.Records.StackServices(out.Name) {
-		changedAt = max(changedAt, svc.Version.Index)
-	}
-
-	for _, op := range all {
-		failure := strings.TrimSpace(strings.Join(op.Errors, "\n") + "\n" + op.Failure)
-		row := wire.Operation{Action: op.Action, CreatedAt: op.CreatedAt, HasFailed: !op.IsRunning() && failure != ""}
+	for _, op := range operation.ListCurrent(r.Records, out.Name) {
+		row := wire.Operation{Action: op.Action, CreatedAt: op.CreatedAt, HasFailed: !op.IsRunning()}
 		if row.HasFailed && r.Person.May(roles.Operate, out.Name) {
-			row.Failure = failure
+			row.Failure = operation.DescribeTrouble(op)
 		}
-		if op.IsRunning() || (row.HasFailed && op.Version.Index > changedAt) {
-			out.Operations = append(out.Operations, row)
-		}
+		out.Operations = append(out.Operations, row)
 	}
 }
 
