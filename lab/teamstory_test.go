@@ -16,7 +16,7 @@ const storyPassword = "a shoal of herring"
 
 func tellTeamStories(tl *testLab) {
 	for _, stack := range []string{"blog", "bank"} {
-		tl.shoal(1, "service", "create", "--detach", "--name", stack+"_web", "--replicas", "0",
+		tl.shoal(1, "service", "create", "--detach", "--name", stack+"_web",
 			"--label", "com.docker.stack.namespace="+stack, "hello:1")
 	}
 

@@ -188,7 +188,8 @@ func TestConsoleAsksAnAdminAboutAnOperatorsInputs(t *testing.T) {
 	edit.Basis = plan.Basis
 	admin.expect("actions/deploy", edit, `"Status":400`, "you have not allowed")
 
-	edit.Allow = []string{shoalapi.FilterFindings(plan.Findings, shoalapi.SeverityRefusal, shoalapi.SeverityQuestion)[0].Remedy.Allow}
+	open := shoalapi.FilterFindings(plan.Findings, shoalapi.SeverityRefusal, shoalapi.SeverityQuestion)
+	edit.Allow = []string{open[0].Remedy.Allow}
 	admin.expect("actions/deploy", edit, `{"Message":`)
 }
 

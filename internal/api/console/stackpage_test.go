@@ -115,7 +115,8 @@ func TestPublishedPortsHaveAddresses(t *testing.T) {
 	})
 	want := func(grants, addresses string) {
 		t.Helper()
-		wantText(t, decode[wire.Stack](t, f.get(grants, "views/stack/shop"), http.StatusOK).Addresses["shop_api"], addresses)
+		stack := decode[wire.Stack](t, f.get(grants, "views/stack/shop"), http.StatusOK)
+		wantText(t, stack.Addresses["shop_api"], addresses)
 	}
 
 	want("viewer", "[192.0.2.1:5432 http://192.0.2.1:8080]")

@@ -88,8 +88,9 @@ func (c *call) checkKeptData(ctx context.Context) error {
 	c.findings = append(c.findings, shoalapi.PlanFinding{
 		Code:     "kept-data",
 		Severity: shoalapi.SeverityWarning,
-		Text:     "An earlier stack of this name has left data in " + names + ". A service that mounts it gets that data.",
-		Remedy:   shoalapi.Remedy{Text: "To start empty, choose another name."},
+		Text: "An earlier stack of this name has left data in " + names + ". " +
+			"A service that mounts it gets that data.",
+		Remedy: shoalapi.Remedy{Text: "To start empty, choose another name."},
 	})
 
 	now, err := c.api.fetchValues(ctx, c.target.name)
@@ -104,9 +105,10 @@ func (c *call) checkKeptData(ctx context.Context) error {
 		}
 	}
 	if len(replaced) > 0 {
-		c.ask("replaced-variables",
-			fmt.Sprintf("The data in %s may need the stored value of %s.", names, text.ListSome(replaced, maxListedNames)),
-			shoalapi.Remedy{Text: "To keep a stored value, remove its line from the variables.", Allow: shoalapi.AllowInputs})
+		const advice = "To keep a stored value, remove its line from the variables."
+		variables := text.ListSome(replaced, maxListedNames)
+		c.ask("replaced-variables", fmt.Sprintf("The data in %s may need the stored value of %s.", names, variables),
+			shoalapi.Remedy{Text: advice, Allow: shoalapi.AllowInputs})
 	}
 	return nil
 }
@@ -145,8 +147,8 @@ func findConfig(r view.Reader, in *wire.Input) (target, error) {
 func rotateSecret(ctx context.Context, c *call) (string, error) {
 	rotation, err := c.rotate(ctx, "secret", shoalapi.PathSecretRotate)
 	if volumes := c.base.ListVolumesWithPasswords(rotation.Services); len(volumes) > 0 {
-		c.ask("changed-secret",
-			"The data in "+text.ListSome(volumes, maxListedNames)+" may need the old value, as a database keeps its password.",
+		names := text.ListSome(volumes, maxListedNames)
+		c.ask("changed-secret", "The data in "+names+" may need the old value, as a database keeps its password.",
 			shoalapi.Remedy{Text: "Change the password in the program too.", Allow: shoalapi.AllowSecrets})
 	}
 	return "Rotated secret " + c.target.name, err

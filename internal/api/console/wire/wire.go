@@ -51,8 +51,8 @@ type Frame struct {
 
 // Input holds an action's arguments. Each field names the actions that read it.
 type Input struct {
-	// Target is the name or ID of a service (scale, start, stop, restart, remove, image, rollback, promote, run), a stack
-	// (deploy, remove-variables, end-restriction, and the actions that end in "-stack"), a node (drain, activate,
+	// Target is the name or ID of a service (scale, start, stop, restart, remove, image, rollback, promote, run), a
+	// stack (deploy, remove-variables, end-restriction, and the actions that end in "-stack"), a node (drain, activate,
 	// label), a secret or config (rotate-secret, remove-secret, rotate-config), a silence (unsilence), a rule
 	// (remove-rule), a receiver (test-receiver, remove-receiver), an account (invite, reset, grant, logout,
 	// reset-factor, remove-account), a token (remove-token) or a volume (back-up-volume, restore-volume).
