@@ -142,7 +142,7 @@ func TestConsoleStoriesTeam(t *testing.T) {
 
 	anna.wantText(tl.shoal(3, "console", "activity", "--format", "{{.Who}} {{.Via}} {{.Action}} {{.Name}}"),
 		"root socket create anna", "anna password create shop_default", "anna password deploy shop",
-		"anna password remove shop_web", "root socket end anna")
+		"anna password remove shop\n", "root socket end anna")
 
 	t.Run("give a colleague one stack", func(t *testing.T) { tellTeamStories(tl.forSubtest(t)) })
 }
