@@ -71,7 +71,7 @@ func (p *planner) orderStart(
 	services []*cluster.Service,
 	renew func(*cluster.Service) cluster.OperationAction,
 ) (stages [][]cluster.OperationStep) {
-	var idle []string
+	var unstarted []string
 	migrations := p.graph.findMigrations()
 	for _, stage := range p.graph.splitIntoStages(services) {
 		var steps []cluster.OperationStep
@@ -88,7 +88,7 @@ func (p *planner) orderStart(
 				steps = append(steps, step)
 			case !migrations[s.ID] || len(services) == 1:
 				// A rollback leaves a migration idle on purpose, and a deploy would run that of the failed release.
-				idle = append(idle, p.shorten(s))
+				unstarted = append(unstarted, p.shorten(s))
 			default:
 				p.warnOfUnfinishedMigration(s)
 			}
@@ -103,9 +103,9 @@ func (p *planner) orderStart(
 	if len(stages) == 0 {
 		code = check.NothingToStart
 	}
-	if len(idle) > 0 && (len(stages) > 0 || !p.request.OnlyDependencies) {
-		p.find(code, shoalapi.Remedy{Action: shoalapi.ActionDeploy, Targets: idle},
-			"%s: not started, for lack of replicas in the latest revision", text.List(idle))
+	if len(unstarted) > 0 && (len(stages) > 0 || !p.request.OnlyDependencies) {
+		p.find(code, shoalapi.Remedy{Action: shoalapi.ActionDeploy, Targets: unstarted},
+			"%s: not started, for lack of replicas in the latest revision", text.List(unstarted))
 	}
 	return stages
 }

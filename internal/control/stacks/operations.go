@@ -50,18 +50,18 @@ func (c *Controller) Operate(
 		if err != nil {
 			return nil, err
 		}
-		return dryRun.operate(once.WithoutRequest(ctx), stack, r)
+		return dryRun.writeOperation(once.WithoutRequest(ctx), stack, r)
 	}
 
 	if operation.RemovesStack(r) {
 		c.control.AwaitDetachedFromStack(ctx, stack)
 	}
 	return afterUpgrade(ctx, c, stack, func(ctx context.Context, c *Controller) (*shoalapi.OperationPlan, error) {
-		return c.operate(ctx, stack, r)
+		return c.writeOperation(ctx, stack, r)
 	})
 }
 
-func (c *Controller) operate(
+func (c *Controller) writeOperation(
 	ctx context.Context,
 	stack string,
 	r shoalapi.OperationRequest,

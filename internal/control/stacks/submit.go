@@ -87,8 +87,8 @@ func (s *submission) report(code shoalapi.FindingCode, format string, args ...an
 
 // reportEach adds a finding for each of the texts.
 func (s *submission) reportEach(code shoalapi.FindingCode, texts []string) {
-	for _, text := range texts {
-		s.add(shoalapi.PlanFinding{Code: code, Text: text})
+	for _, sentence := range texts {
+		s.add(shoalapi.PlanFinding{Code: code, Text: sentence})
 	}
 }
 

@@ -99,8 +99,8 @@ func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.Crea
 				"the driver %q makes a network of one host, which no service can use: give it the driver overlay",
 				r.Driver))
 		}
-		if check := d.m.CheckNetworkName; check != nil {
-			if err := check(r.Name); err != nil {
+		if d.m.CheckNetworkName != nil {
+			if err := d.m.CheckNetworkName(r.Name); err != nil {
 				return failedTo("create network", r.Name, err)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // load reads files that are separated by "---" as stack s.
-func load(t *testing.T, texts string) *compose.Stack {
+func loadTexts(t *testing.T, texts string) *compose.Stack {
 	t.Helper()
 	bundle := compose.Bundle{Attachments: []compose.File{{Name: ".env", Text: "A=a\nB=b"}}}
 	for i, text := range strings.Split(texts, "---") {
@@ -62,10 +62,10 @@ func TestFindCorrections(t *testing.T) {
 		"a port":       {files: service("ports: ['80:80']") + "---" + service("ports: !reset []"), want: "ports[80/tcp]"},
 		"a service":    {files: "services: {a: {image: x}, b: {image: x}}---services: {a: !reset {}}", want: "is removed"},
 	} {
-		next := load(t, c.files)
+		next := loadTexts(t, c.files)
 		before := next
 		if c.before != "" {
-			before = load(t, c.before)
+			before = loadTexts(t, c.before)
 		}
 
 		compared := comparison{next: next, former: next.Former(), prune: true}
@@ -82,7 +82,7 @@ func TestFindCorrections(t *testing.T) {
 }
 
 func TestValueThatAnotherClientHasPutBackIsACorrectionAgain(t *testing.T) {
-	next := load(t, "services: {a: {image: x, environment: {PW: '${A:?non-empty}'}}}")
+	next := loadTexts(t, "services: {a: {image: x, environment: {PW: '${A:?non-empty}'}}}")
 	c := comparison{next: next, former: next.Former()}
 	c.deployed = specsByName(c.former.Services)
 	c.latest = cluster.Revision{Services: specsByName(next.Services), ParsedBySpec: []string{"s_a"}}

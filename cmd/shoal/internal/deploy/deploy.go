@@ -43,11 +43,11 @@ func newSession(cli *dryrun.Cli, opts Options) session {
 
 // Start takes the steps before the wait. After an error, the result is still good for [Submitted.Report].
 func Start(ctx context.Context, cli *dryrun.Cli, opts Options) (Submitted, error) {
-	_, submitted, err := start(ctx, cli, opts)
+	_, submitted, err := loadAndSubmit(ctx, cli, opts)
 	return submitted, err
 }
 
-func start(ctx context.Context, cli *dryrun.Cli, opts Options) (Project, Submitted, error) {
+func loadAndSubmit(ctx context.Context, cli *dryrun.Cli, opts Options) (Project, Submitted, error) {
 	var planned Planned
 	project, err := Load(ctx, cli, opts)
 	if err == nil {

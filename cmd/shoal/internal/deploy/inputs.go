@@ -30,7 +30,7 @@ const (
 func Watch(ctx context.Context, cli *dryrun.Cli, opts Options, waits bool) error {
 	var last stamps
 	for round := 0; ; round++ {
-		p, submitted, err := start(ctx, cli, opts)
+		p, submitted, err := loadAndSubmit(ctx, cli, opts)
 		if round == 0 && errors.Is(err, compose.ErrNoProject) {
 			return err
 		}

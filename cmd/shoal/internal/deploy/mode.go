@@ -99,9 +99,9 @@ func hasBuiltImage(services map[string]swarm.Service) bool {
 
 // keepUnmigratedLabels copies the labels that the end of an upgrade removes from a deployed service. It is for dry
 // runs on a daemon of the release before, where an unchanged folder would otherwise seem to differ from its stack.
-func keepUnmigratedLabels(spec, deployed *swarm.ServiceSpec) {
+func keepUnmigratedLabels(spec, current *swarm.ServiceSpec) {
 	for _, label := range []string{"shoal.corrections", "shoal.behavior"} {
-		if value, exists := deployed.Labels[label]; exists {
+		if value, exists := current.Labels[label]; exists {
 			spec.Labels[label] = value
 		}
 	}

@@ -59,13 +59,13 @@ func Rehearse(ctx context.Context, cli *dryrun.Cli, opts Options) error {
 		}
 	})
 
-	if err := rehearse(ctx, p, forParent); err != nil {
+	if err := runRehearsal(ctx, p, forParent); err != nil {
 		return fmt.Errorf("%w\nThe rehearsal has failed. Stack %s is unchanged", err, p.opts.preview().Parent)
 	}
 	return nil
 }
 
-func rehearse(ctx context.Context, p Project, forParent Options) error {
+func runRehearsal(ctx context.Context, p Project, forParent Options) error {
 	parentLosesData, err := checkParent(ctx, p.session, p.opts.preview().Parent, forParent)
 	if err != nil {
 		return err

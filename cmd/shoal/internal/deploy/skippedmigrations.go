@@ -77,12 +77,12 @@ func warnOfSkippedMigrations(
 
 // runsImage reports whether a deployed service has the image. Built images of two services differ in name, so a digest
 // decides if there is one.
-func runsImage(deployed swarm.Service, image string) bool {
-	if deployed.ID == "" {
+func runsImage(service swarm.Service, image string) bool {
+	if service.ID == "" {
 		return false
 	}
 
-	deployedName, deployedDigest, _ := strings.Cut(cluster.ImageOf(&deployed.Spec), "@")
+	deployedName, deployedDigest, _ := strings.Cut(cluster.ImageOf(&service.Spec), "@")
 	if _, digest, isPinned := strings.Cut(image, "@"); isPinned {
 		return digest == deployedDigest
 	}
