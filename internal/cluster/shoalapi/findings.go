@@ -59,7 +59,8 @@ const (
 // Remedy says how to avoid or accept a [PlanFinding]. The command line words it as a flag or a command, and the console
 // as a button.
 type Remedy struct {
-	// Text is a sentence for what only a person can do, such as a change of the files.
+	// Text is a sentence of advice. Beside an Action it may name that action's command, so the console shows only the
+	// button.
 	Text string `json:",omitempty"`
 	// Allow is the value of --allow that accepts the finding.
 	Allow string `json:",omitempty"`
@@ -79,6 +80,8 @@ const (
 	ActionRunJob       RemedyAction = "run-job"       // run a job
 	ActionRemoveSecret RemedyAction = "remove-secret" // delete a secret
 
+	ActionStoreVariables   RemedyAction = "store-variables"    // store values as the stack's variables
+	ActionRotateSecret     RemedyAction = "rotate-secret"      // give a secret a new value on purpose
 	ActionRollBackWithData RemedyAction = "rollback-with-data" // take a stack's code and data back
 	ActionRemoveVariables  RemedyAction = "remove-variables"   // delete a stack's stored variables
 	ActionEndRestriction   RemedyAction = "end-restriction"    // end a kept restriction; the targets are it and its stack

@@ -59,6 +59,7 @@ func compareSecrets(old, s *service) (found []Loss) {
 				Text: fmt.Sprintf("%s gets another value for secret %s, but its data may need the old one",
 					s.name, had.name),
 				Advice: "keep the deployed value, or change it with 'shoal secret rotate'",
+				Action: shoalapi.ActionRotateSecret,
 			})
 		}
 	}

@@ -182,6 +182,7 @@ func findLeftoverWriter(s *service, target string, after *Inventory) []Loss {
 				Text: fmt.Sprintf("the new service %s would write to %s beside %s, which is not part of this deploy",
 					s.name, l, left.name),
 				Advice: "if it replaces that one, add --prune; otherwise deploy both",
+				Action: shoalapi.ActionPrune,
 			}}
 		}
 	}

@@ -80,6 +80,7 @@ func compareInputs(before, after *Inventory) (found []Loss) {
 		Kind:   shoalapi.AllowInputs,
 		Text:   "the shell or --env-file overrides what the swarm stores for ",
 		Advice: "unset the local value, or store it with 'shoal env set'",
+		Action: shoalapi.ActionStoreVariables,
 	})
 }
 
@@ -107,6 +108,7 @@ func findLocalAdditions(before, after *Inventory) (found []Loss) {
 			Kind:   shoalapi.AllowInputs,
 			Text:   "the swarm stores " + file + ", and your copy of that file adds ",
 			Advice: "move your copy away, or store each value that belongs here with 'shoal env set'",
+			Action: shoalapi.ActionStoreVariables,
 		})
 	}
 	return found
@@ -171,18 +173,21 @@ func findUnsetVariables(before, after *cluster.Inputs) (found []Loss) {
 		Kind:   shoalapi.AllowEmptyValues,
 		Text:   missingFile + " is missing, from which the last deploy took ",
 		Advice: "restore the file, or store it in the swarm with 'shoal env import'",
+		Action: shoalapi.ActionStoreVariables,
 	})
 	found = appendForNames(found, emptied, Loss{
 		Code:   check.EmptiedValues,
 		Kind:   shoalapi.AllowEmptyValues,
 		Text:   "unlike the last deploy, this one has no value for ",
 		Advice: setAgain,
+		Action: shoalapi.ActionStoreVariables,
 	})
 	return appendForNames(found, defaulted, Loss{
 		Code:   check.OtherValues,
 		Kind:   shoalapi.AllowInputs,
 		Text:   "the Compose file's default replaces the deployed value of ",
 		Advice: setAgain,
+		Action: shoalapi.ActionStoreVariables,
 	})
 }
 
@@ -207,6 +212,7 @@ func findFallbackToDotEnv(before, after *cluster.Inputs) []Loss {
 		Text: "unlike the last deploy, this one does not read " + text.ListSome(omitted, maxNames) +
 			", and takes from .env the values of ",
 		Advice: "repeat the last deploy's --env-file, or store the values with 'shoal env set'",
+		Action: shoalapi.ActionStoreVariables,
 	})
 }
 
@@ -261,6 +267,7 @@ func compareServiceEnvFiles(before, after *Inventory) (found []Loss) {
 			Kind:   shoalapi.AllowInputs,
 			Text:   "the env file " + old.Path + " no longer sets ",
 			Advice: "get the current file, or store it in the swarm with 'shoal env import'",
+			Action: shoalapi.ActionStoreVariables,
 		})
 	}
 	return found

@@ -109,15 +109,14 @@ type Loss struct {
 	// Kind is the value of --allow that passes it, or "" if none does.
 	Kind         string
 	Text, Advice string
+	// Action is the request that the Advice names, if it names one.
+	Action shoalapi.RemedyAction
 }
 
 // Judge returns the losses as findings, with their severities for a caller.
 func Judge(caller check.Caller, found []Loss) (judged []shoalapi.PlanFinding) {
 	for _, l := range found {
-		remedy := shoalapi.Remedy{Text: l.Advice, Allow: l.Kind}
-		if l.Code == check.LeftoverWriter {
-			remedy.Action = shoalapi.ActionPrune
-		}
+		remedy := shoalapi.Remedy{Text: l.Advice, Allow: l.Kind, Action: l.Action}
 		judged = append(judged, caller.Judge(shoalapi.PlanFinding{Code: l.Code, Text: l.Text, Remedy: remedy}))
 	}
 	return judged

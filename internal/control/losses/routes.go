@@ -72,6 +72,7 @@ func findSharedRoutes(before, after *Inventory) (found []Loss) {
 					Kind:   shoalapi.AllowRoutes,
 					Text:   s.name + " and " + left.name + ", which is not part of this deploy, would share the route ",
 					Advice: "if it replaces that one, add --prune",
+					Action: shoalapi.ActionPrune,
 				})
 			}
 		}

@@ -261,7 +261,7 @@ func testDrainingNode(_ *testing.T, s *fakeServer, p *browser.Page) {
 
 func testRemedies(t *testing.T, s *fakeServer, p *browser.Page) {
 	setFinding := func(severity shoalapi.Severity, text string, action shoalapi.RemedyAction) {
-		remedy := shoalapi.Remedy{Action: action, Targets: []string{"shop"}}
+		remedy := shoalapi.Remedy{Action: action, Targets: []string{"shop"}, Text: "run a command"}
 		s.update(func(st *state) {
 			st.preview.Findings = []shoalapi.PlanFinding{{Severity: severity, Text: text, Remedy: remedy}}
 		})
@@ -271,6 +271,7 @@ func testRemedies(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Visit("#/stack/shop")
 	p.Press("Roll back to revision 11")
 	p.SeeIn("dialog", "stack shop is protected")
+	p.SeeNo("Run a command")
 	p.Until(`document.querySelector("dialog .primary").ariaDisabled === "true"`)
 	p.Audit()
 

@@ -69,6 +69,14 @@ function renderRemedy(remedy: Remedy, { stack, onChange, controls }: FindingsPro
           Edit and deploy
         </a>
       );
+    case "store-variables":
+    case "rotate-secret":
+      // A new tab keeps what the user has typed here.
+      return (
+        <a class="button" href={link("stack", stack)} target="_blank">
+          {remedy.Action === "rotate-secret" ? "Open the stack's secrets" : "Open the stack's variables"}
+        </a>
+      );
     case "rollback-with-data":
       return <RollBackWithDataButton stack={target} />;
   }
@@ -81,7 +89,7 @@ function Finding({ finding: { Text, Severity, Remedy = {} }, of }: { finding: Pl
   return (
     <>
       <p>{Severity !== "note" && (Remedy.Text || Remedy.Allow) ? <strong>{text}</strong> : text}</p>
-      {Remedy.Text && (
+      {Remedy.Text && !control && (
         <p class={Severity === "note" ? "muted" : ""}>
           <Prose text={capitalize(Remedy.Text)} />
         </p>
