@@ -25,8 +25,14 @@ func readDeployLimits(t *testing.T) (limits []*deployLimit) {
 		t.Fatal(err)
 	}
 
+	// The tables before this heading list layouts, and no mistakes.
+	_, mistakes, found := strings.Cut(string(page), "\n## What looks like a correct change\n")
+	if !found {
+		t.Fatalf("%s lacks the heading under which the mistakes begin", deployLimitsPage)
+	}
+
 	code := regexp.MustCompile("`([^`]+)`")
-	for line := range strings.Lines(string(page)) {
+	for line := range strings.Lines(mistakes) {
 		if !strings.HasPrefix(line, "| ") {
 			continue
 		}

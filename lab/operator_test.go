@@ -67,7 +67,7 @@ func TestAnOperatorStepsIn(t *testing.T) {
 	o.want(1, "requires the role viewer:blog", "stack", "services", "blog")
 	o.want(1, "requires the role viewer:blog", "compose", "-p", "blog", "ps")
 	o.want(1, "requires the role operator:blog", "compose", "-p", "blog", "exec", "web", "id")
-	o.want(1, "requires the role operator:blog", "compose", "-p", "blog", "stop")
+	o.want(1, "ask an admin for the role operator:blog", "compose", "-p", "blog", "stop")
 
 	// Each of these takes another way to the leader, which must learn who asks.
 	const blog = "--label=com.docker.stack.namespace=blog"

@@ -136,6 +136,7 @@ func sampleRecords() []cluster.Object {
 				{VariableID: cluster.VariableID{File: ".env", Name: "A"}, Value: "b\n", ChangedIn: 2, ChangedAt: at},
 			}},
 		},
+		sampleOperation(at),
 		&cluster.Maintenance{ID: "shop", IsOn: true, Spec: cluster.MaintenanceSpec{
 			Page:       "<h1>Back soon</h1>\n",
 			RetryAfter: time.Minute,
@@ -158,6 +159,23 @@ func sampleStack(at time.Time) *cluster.Stack {
 }
 
 // sampleFollow returns a record whose owner is gone, so that no leader looks at its repository.
+// sampleOperation returns a restart that waits for its first service, and has a century to do so.
+func sampleOperation(at time.Time) *cluster.Operation {
+	return &cluster.Operation{
+		ID:     "operation1",
+		Stack:  "shop",
+		Action: cluster.OperationRestart,
+		Author: cluster.Author{Name: "anna", Via: "token", Grants: []cluster.Grant{"operator:shop"}},
+		Stages: [][]cluster.OperationStep{
+			{{Action: cluster.OperationRestart, Object: cluster.KindService, Name: "web", ID: "service1"}},
+		},
+		Timeout:   100 * 365 * 24 * time.Hour,
+		KillAfter: new(time.Duration),
+		Made:      1,
+		MovedAt:   at,
+	}
+}
+
 func sampleFollow() *cluster.Follow {
 	return &cluster.Follow{
 		ID:     "shop",
@@ -289,6 +307,9 @@ func writeFormatDir(t *testing.T, dir string) {
 
 	again.stop()
 	trimLogFile(t, filepath.Join(dir, "raft", "log.db"))
+	if err := os.RemoveAll(filepath.Join(dir, "spare")); err != nil { // a manager starts without it, damaged or not
+		t.Fatal(err)
+	}
 	if err := os.WriteFile(filepath.Join(dir, "records.json"), text, 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -364,6 +385,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.OwnCertificate](snap, add)
 	addAll[*cluster.Variables](snap, add)
 	addAll[*cluster.Maintenance](snap, add)
+	addAll[*cluster.Operation](snap, add)
 }
 
 func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {

@@ -30,6 +30,5 @@ func NewClientWith(base client.APIClient, headers map[string]string) (*client.Cl
 		client.WithDialContext(func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }),
 		client.WithAPIVersion(base.ClientVersion()),
 		client.WithHTTPHeaders(headers),
-		client.WithHTTPRequestHook(AddSwitch),
 	)
 }

@@ -47,9 +47,6 @@ func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 	p.images().warnOfDeletedDigests(ctx)
 
 	review, err := p.reviewPlan(ctx, newConsent(p.opts, p.before))
-	if err == nil && !review.isEmpty {
-		suggestImport(ctx, p.session, p.opts, p.stack, p.before)
-	}
 	return Planned{p, review}, err
 }
 

@@ -22,9 +22,9 @@ var ErrNothingToConfirm = errors.New("nothing would change")
 // review is what has come of showing a plan.
 type review struct {
 	consent consent
-	// isShown means that the plan has taken the place of Docker's lines, and isEmpty that it had no change.
-	isShown, isEmpty bool
-	repeated         *shoalapi.Submitted // see tryRepeat
+	// isShown means that the plan has taken the place of Docker's lines.
+	isShown  bool
+	repeated *shoalapi.Submitted // see tryRepeat
 }
 
 // reviewPlan submits the stack to a copy of the swarm. If the options call for that, it shows the changes and asks.
@@ -43,7 +43,7 @@ func (p Project) reviewPlan(ctx context.Context, c consent) (review, error) {
 	case p.opts.ShowsProgress:
 		if repeated := p.tryRepeat(ctx, c); repeated != nil {
 			p.showOutline(nil, nil)
-			return review{c, true, true, repeated}, nil
+			return review{c, true, repeated}, nil
 		}
 	}
 
@@ -70,7 +70,7 @@ func (p Project) reviewPlan(ctx context.Context, c consent) (review, error) {
 
 	r := review{consent: answered}
 	if p.opts.ShowsProgress {
-		r.isShown, r.isEmpty = true, len(plan.changes) == 0
+		r.isShown = true
 		p.showOutline(plan.changes, plan.Stages)
 		p.out.PrintNotes(plan.Submitted)
 	}

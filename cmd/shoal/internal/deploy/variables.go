@@ -15,11 +15,8 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -137,29 +134,4 @@ func (p Project) addVariables(sub *shoalapi.Submission) {
 			sub.PlannedOn = &r.latest
 		}
 	}
-}
-
-// suggestImport tells the first deploy that reads an untracked env file that other clones will lack it.
-func suggestImport(ctx context.Context, s session, opts Options, stack *compose.Stack, before deployed.Stack) {
-	isFromFolder := opts.FindsProject && opts.Commit == nil && opts.preview().ID == ""
-	if !isFromFolder || len(stack.VariableUse(false).Local) == 0 || hasUsedLocalValues(ctx, s.cli, before) {
-		return
-	}
-
-	paths := stack.LocalEnvFiles()
-	if i := slices.IndexFunc(paths, func(path string) bool { return files.IsUntracked(ctx, path) }); i >= 0 {
-		s.out.Printf("%s", progress.Wrap(fmt.Sprintf("%s is not in Git. To let others deploy this stack, "+
-			"store its variables in the swarm: shoal env import %[1]s", source.ShortPath(paths[i])), "  "))
-	}
-}
-
-// hasUsedLocalValues reports whether the stack's latest revision had values that only its client knew.
-func hasUsedLocalValues(ctx context.Context, cli command.Cli, before deployed.Stack) bool {
-	number := deployed.Latest(before.State).Number
-	if number == 0 {
-		return false
-	}
-
-	latest, _ := deployed.Revision(ctx, cli.Client(), before.Name, number) // at worst, the hint is repeated
-	return latest.Variables != nil && len(latest.Variables.Local) > 0
 }

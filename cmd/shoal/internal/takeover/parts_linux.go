@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/cmd/internal/setup"
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/carry"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -88,7 +87,7 @@ func lead(ctx context.Context, cli command.Cli, m *setup.Machine) error {
 	giveUp.Stop()
 	fmt.Fprint(stdio, leadReceipt)
 
-	api, err := client.New(client.WithDialContext(m.DialDaemon), client.WithHTTPRequestHook(daemon.AddSwitch))
+	api, err := client.New(client.WithDialContext(m.DialDaemon))
 	if err != nil {
 		return err
 	}

@@ -205,14 +205,6 @@ func (s *Stack) ConfidentialVariables() []cluster.Variable {
 	return all
 }
 
-// LocalEnvFiles returns the paths on this host of the env files that were read.
-func (s *Stack) LocalEnvFiles() (paths []string) {
-	for _, file := range slices.Sorted(maps.Keys(s.adapter.inputs.texts)) {
-		paths = append(paths, s.adapter.hostPath(filepath.FromSlash(file)))
-	}
-	return paths
-}
-
 // VariableUse returns what [Reread] needs. With isCommit the env files come from Git, and are kept like Compose files.
 func (s *Stack) VariableUse(isCommit bool) cluster.VariableUse {
 	a := s.adapter

@@ -127,11 +127,6 @@ func isRepository(dir string) bool {
 	return err == nil
 }
 
-// IsUntracked reports whether a file is in a Git repository that does not track it.
-func IsUntracked(ctx context.Context, file string) bool {
-	return errors.Is(checkTracked(ctx, file, regularFile), errUntracked)
-}
-
 // IsIgnoredBeside reports whether Git tracks a file, and ignores a path that is relative to that file's folder. The
 // path need not exist. A repository that ignores the whole project, as one of a home folder may, does not count.
 func IsIgnoredBeside(ctx context.Context, file, relative string) bool {
