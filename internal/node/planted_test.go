@@ -42,7 +42,7 @@ var viewersFields = strings.Fields(`
 	Follow_Spec_Report Follow_Spec_ReportSecret Follow_Spec_ReportURL Follow_Status_OfferedHostKey
 	Follow_Attempts_ID Follow_Attempts_Result_Commit Follow_Attempts_Result_State
 	Follow_Attempts_MissingVariables Follow_Attempts_NeedsAllow
-	Audit_ID Audit_Action Audit_Detail Audit_Name Audit_Object Audit_Via Audit_Who
+	Audit_ID Audit_Action Audit_Detail Audit_Name Audit_Object Audit_Via Audit_Who Operation_Action
 	Follow_Spec_Previews Follow_Status_Skipped Follow_PreviewOf
 	Preview_Name Preview_Domain Preview_Branch Preview_Copied Preview_State
 	Policy_Spec Maintenance_By

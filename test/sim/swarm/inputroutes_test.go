@@ -44,7 +44,7 @@ var routesWithoutRow = map[string]string{
 		POST /containers/{name}/kill, POST /images/create`,
 	"it has no content, or only what the operator restrictions allow": `
 		POST …/services/{id}/run, POST …/services/{id}/rebalance, POST …/services/{id}/promote, POST …/alerts/silences,
-		POST …/stacks/{id}/sleep, POST …/stacks/{id}/wake,
+		POST …/stacks/{id}/sleep, POST …/stacks/{id}/wake, POST …/stacks/{id}/operations,
 		POST …/stacks/{id}/protection, POST …/stacks/{id}/maintenance, POST /networks/create`,
 	"it only removes": `
 		DELETE …/previews/{id}, DELETE /services/{id}, DELETE /secrets/{id}, DELETE /configs/{id}, DELETE /networks/{id},
