@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -57,11 +58,21 @@ func measureOperations(ctx context.Context, tb *testbed, r *Report, _ int) error
 			}
 			r.record("service update of a label", "s", label.wall.Seconds())
 		case largeStackSize:
-			if _, err := shoal("compose", "restart", "s0"); err != nil {
+			// In the project's folder, a restart also compares that folder with the stack.
+			for _, where := range []string{"in its folder", "elsewhere"} {
+				if _, err := shoal("compose", "-p", "many", "restart", "s0"); err != nil {
+					return err
+				}
+				r.record(fmt.Sprintf("downloaded by the restart of one of %d services, %s", size, where), "kB",
+					float64(counter.downloaded.Load())/1e3)
+
+				if err := os.RemoveAll(filepath.Join(tb.appDir(), "compose.yaml")); err != nil {
+					return err
+				}
+			}
+			if err := tb.writeAppFile("compose.yaml", composeServices(size)); err != nil {
 				return err
 			}
-			r.record(fmt.Sprintf("downloaded by the restart of one of %d services", size), "MB",
-				float64(counter.downloaded.Load())/1e6)
 		}
 
 		down, err := shoal("compose", "down", "--yes")
