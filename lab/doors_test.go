@@ -52,7 +52,7 @@ func keepSiteClosed(s shopLab) {
 	s.waitForPlainStatus("site-a.tools.example.test", toSignIn)
 
 	s.shoal(1, deploy(service("site", route, ""), "--preview", "a")...)
-	s.waitForPlainStatus("site-a.tools.example.test", http.StatusNotFound)
+	s.waitForPlainStatus("site-a.tools.example.test", toSignIn)
 }
 
 // waitForPlainStatus waits until a stranger's request without TLS gets a status from the worker's edge.

@@ -203,7 +203,7 @@ func TestPreviewsSleep(t *testing.T) {
 
 	file := sl.writeTempFile(`{name: shop, services: {web: {image: "hello:1", ports: ["8080:80"]}}}`)
 	sl.shoal(1, "deploy", "-f", file)
-	sl.shoal(1, "stack", "previews", "shop", "--domain", previewDomain[1:], "--sleep-after", "10s")
+	sl.shoal(1, "stack", "previews", "shop", "--domain", previewDomain[1:], "--sleep-after", "10s", "--public", "web")
 	sl.shoal(1, "deploy", "-f", file, "--preview", "pr-1")
 	edge.waitSite(1, "web-pr-1"+previewDomain)
 

@@ -35,9 +35,10 @@ const (
 var (
 	previewName = regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`)
 	// previewParent admits the stacks whose names are those of their image repositories.
-	previewParent = regexp.MustCompile(`^[a-z0-9]+([-_][a-z0-9]+)*$`)
-	previewDomain = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]*$`)
-	previewLogin  = regexp.MustCompile(`^[^:\s]+:\$2[aby]\$\d\d\$[./A-Za-z0-9]{53}$`)
+	previewParent  = regexp.MustCompile(`^[a-z0-9]+([-_][a-z0-9]+)*$`)
+	previewDomain  = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]*$`)
+	previewService = regexp.MustCompile(`^[a-zA-Z0-9][\w.-]*$`)
+	previewLogin   = regexp.MustCompile(`^[^:\s]+:\$2[aby]\$\d\d\$[./A-Za-z0-9]{53}$`)
 )
 
 // PreviewRules lets a stack have previews. Its ID is that stack's name. It has no state part.
@@ -63,9 +64,11 @@ type PreviewSpec struct {
 	Shared []string `json:",omitempty"`
 	// Logins has lines of an htpasswd file. If there are any, each route of a preview asks for one.
 	Logins []string `json:",omitempty"`
-	// SignIn puts the team's sign-in before each route of a preview, in place of Logins. A request without it keeps the
-	// stored value, so that an older client cannot lift it.
+	// SignIn says whether previews have the team's sign-in, in place of Logins. If neither is set, they have it while
+	// the swarm has a console. A request without it keeps the stored value.
 	SignIn *bool `json:",omitempty"`
+	// Public has the short names of the services that need no login in previews without data.
+	Public []string `json:",omitempty"`
 	// Egress is the widest [LabelEgress] of builds and of previews without data, and DataEgress that of the others.
 	Egress     string `json:",omitempty"`
 	DataEgress string `json:",omitempty"`
@@ -84,11 +87,8 @@ type PreviewSpec struct {
 	SleepAfter time.Duration `json:",omitempty"`
 }
 
-// RequiresSignIn reports whether previews are behind the team's sign-in.
+// RequiresSignIn reports whether an admin has chosen the team's sign-in for previews.
 func (s PreviewSpec) RequiresSignIn() bool { return s.SignIn != nil && *s.SignIn }
-
-// HasLogin reports whether previews ask their visitors for a password, or for the team's sign-in.
-func (s PreviewSpec) HasLogin() bool { return len(s.Logins) > 0 || s.RequiresSignIn() }
 
 // Normalize checks the rules for the previews of a stack, and gives them their stored form.
 func (s *PreviewSpec) Normalize(parent string) error {
@@ -111,6 +111,8 @@ func (s *PreviewSpec) Normalize(parent string) error {
 		return invalidArgument("invalid --sleep-after %s: give 10s to 30d, or 0 to keep previews awake", s.SleepAfter)
 	case slices.ContainsFunc(s.Logins, func(line string) bool { return !previewLogin.MatchString(line) }):
 		return invalidArgument("a login needs a user without spaces, a colon and a bcrypt hash")
+	case slices.ContainsFunc(s.Public, func(name string) bool { return !previewService.MatchString(name) }):
+		return invalidArgument("invalid --public %.70q: give the names of services, such as web", s.Public)
 	case slices.ContainsFunc(slices.Collect(maps.Values(s.Scrub)), isBlank):
 		return invalidArgument("a --scrub file is empty or no text: give a shell script")
 	case len(fmt.Sprint(*s)) > maxPreviewBytes:
@@ -126,6 +128,20 @@ func (s *PreviewSpec) Normalize(parent string) error {
 	}
 	return nil
 }
+
+// PreviewLogin is what the edge asks of a preview's visitors.
+type PreviewLogin string
+
+// The logins of previews.
+const (
+	NoPreviewLogin  PreviewLogin = ""
+	PreviewSignIn   PreviewLogin = "sign-in"  // the team's
+	PreviewAccounts PreviewLogin = "accounts" // one of [PreviewSpec.Logins]
+	PreviewPassword PreviewLogin = "password" // [PreviewUser] and [Preview.Password]
+)
+
+// PreviewUser is the user name that goes with [Preview.Password].
+const PreviewUser = "preview"
 
 // PreviewState is how far a [Preview] has come.
 type PreviewState string
@@ -152,6 +168,7 @@ type Preview struct {
 	// Branch is set if the parent's [Follow] has made it.
 	Branch string `json:",omitempty"`
 	// Mark is unique. Nodes give it to the volumes that they create for the preview, and delete no others with it.
+	// Viewers must not see it, since the password follows from it.
 	Mark string
 
 	// Copied names the volumes that began as copies, and Uncopied the parent's mounts with data that did not.
@@ -180,6 +197,12 @@ type VolumeOrigin struct {
 
 // HasData reports whether the preview began with a copy of its parent's volumes.
 func (p *Preview) HasData() bool { return len(p.Copied) > 0 }
+
+// Password returns the preview's generated password, which has 96 random bits. It is derived, so that a preview of an
+// older release has one from the moment of the upgrade.
+func (p *Preview) Password() string {
+	return fmt.Sprintf("%.12x", sha256.Sum256([]byte("preview password "+p.Mark)))
+}
 
 // KeepsVolumes reports whether the volumes with the preview's mark are still wanted.
 func (p *Preview) KeepsVolumes() bool { return p.State != PreviewFailed && p.State != PreviewEnding }

@@ -65,7 +65,7 @@ func openPathWarnings(snap *store.Snapshot, table routes.Table, s *cluster.Servi
 	warn := func(where string) {
 		warnings = append(warnings, "the paths in the label "+cluster.LabelSignInOpen+" stay closed "+where)
 	}
-	if p := snap.PreviewOf(s); p != nil && snap.PreviewRules(p.Parent).RequiresSignIn() {
+	if snap.PreviewLoginOf(&s.Spec) == cluster.PreviewSignIn {
 		warn("behind the sign-in of previews")
 		return warnings
 	}

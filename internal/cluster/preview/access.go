@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
@@ -22,11 +21,6 @@ func isUnrestricted(serviceLabels map[string]string, port swarm.PortConfig) bool
 
 	isOnBalancer, _ := strconv.ParseBool(cmp.Or(serviceLabels[cluster.LabelBalancer], "true"))
 	return err == nil && isOnEveryAddress && isOnBalancer && options.Sources() == reach.Anyone
-}
-
-// LosesRoutes reports whether a service's routes would admit visitors whom its parent keeps out.
-func (b Bounds) LosesRoutes(spec *swarm.ServiceSpec) bool {
-	return !b.HasLogin && b.OpensRoutes != nil && len(labels.OfRoutes(spec.Labels)) > 0 && b.OpensRoutes(spec)
 }
 
 // narrowEgress limits a service to what its own egress list, its parent's and the preview allow, and names what is lost

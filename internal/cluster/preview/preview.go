@@ -20,13 +20,10 @@ type Bounds struct {
 	// Egress is the widest egress list. If an admin has chosen it for previews, it may exceed a parent service's list.
 	Egress         string
 	IsEgressChosen bool
-	HasLogin       bool
 	// Parents holds the parent's services by the names of their counterparts. Only the manager knows them.
 	Parents map[string]*swarm.ServiceSpec
 	// Predecessors holds, for a service without a parent, the parent's services that it may be under another name.
 	Predecessors map[string][]*swarm.ServiceSpec
-	// OpensRoutes, if set, reports whether a service's routes admit visitors that production refuses.
-	OpensRoutes func(*swarm.ServiceSpec) bool
 }
 
 // Derived is the result of [Derive].
@@ -76,12 +73,6 @@ func Narrow(b Bounds, written *swarm.ServiceSpec) (spec *swarm.ServiceSpec, lost
 	if reserved.NanoCPUs != 0 || reserved.MemoryBytes != 0 || len(reserved.GenericResources) > 0 {
 		spec.TaskTemplate.Resources.Reservations = nil
 		lost = append(lost, "reservations")
-	}
-
-	if b.LosesRoutes(spec) {
-		removeRoutes(spec)
-		cluster.RemoveSignIn(spec.Labels) // it is invalid without a route
-		lost = append(lost, "route (production restricts access, and previews have no --login)")
 	}
 
 	lost = append(lost, removeLabels(spec, "autoscale", "canary")...)

@@ -108,7 +108,11 @@ func (r previewRoutes) addHosts(service string, router *labels.Router) {
 
 // rewrite gives a service the preview's names in its routes. A rehearsal loses its routes.
 func (r previewRoutes) rewrite(spec *swarm.ServiceSpec) {
-	written := removeRoutes(spec)
+	written := labels.OfRoutes(spec.Labels)
+	for key := range written {
+		delete(spec.Labels, key)
+	}
+
 	if r.preview.Domain == "" {
 		cluster.RemoveSignIn(spec.Labels) // it is invalid without a route
 		return
@@ -124,15 +128,6 @@ func (r previewRoutes) rewrite(spec *swarm.ServiceSpec) {
 			spec.Labels[key] = r.replaceNames(strings.ToLower(m[3]), value)
 		}
 	}
-}
-
-// removeRoutes removes the labels of a service's routes, and returns them.
-func removeRoutes(spec *swarm.ServiceSpec) map[string]string {
-	written := labels.OfRoutes(spec.Labels)
-	for key := range written {
-		delete(spec.Labels, key)
-	}
-	return written
 }
 
 // ownName returns the preview's name for a router, a load balancer or a middleware.

@@ -30,6 +30,11 @@ type Preview struct {
 	Status string
 	URLs   []string `json:",omitempty"`
 	EndsAt time.Time
+	// Login is what visitors need, except at the services in Public. A rehearsal has none.
+	Login  cluster.PreviewLogin `json:",omitempty"`
+	Public []string             `json:",omitempty"`
+	// Password is set for the login "password", whose user is "preview". Viewers do not get it.
+	Password string `json:",omitempty"`
 	// Shared is that of the rules.
 	Shared []string `json:",omitempty"`
 	// Egress is the widest egress list that its services may have.

@@ -3,6 +3,8 @@ package store
 import (
 	"slices"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -33,6 +35,34 @@ func (s *Snapshot) PreviewRules(parent string) cluster.PreviewSpec {
 		return r.Spec
 	}
 	return cluster.PreviewSpec{}
+}
+
+// PreviewLogin returns the login of a preview, for those of its services that are not public.
+func (s *Snapshot) PreviewLogin(p *cluster.Preview) cluster.PreviewLogin {
+	switch rules := s.PreviewRules(p.Parent); {
+	case len(rules.Logins) > 0:
+		return cluster.PreviewAccounts
+	case rules.RequiresSignIn(), rules.SignIn == nil && s.Console() != nil:
+		return cluster.PreviewSignIn
+	}
+	return cluster.PreviewPassword
+}
+
+// PublicServices returns the short names of the services that need no login in a preview. One with data has none.
+func (s *Snapshot) PublicServices(p *cluster.Preview) []string {
+	if p.HasData() {
+		return nil
+	}
+	return s.PreviewRules(p.Parent).Public
+}
+
+// PreviewLoginOf returns the login that a service has because it is in a preview.
+func (s *Snapshot) PreviewLoginOf(spec *swarm.ServiceSpec) cluster.PreviewLogin {
+	p := s.Preview(spec.Labels[cluster.LabelStack])
+	if p == nil || slices.Contains(s.PublicServices(p), p.ShortName(spec.Name)) {
+		return cluster.NoPreviewLogin
+	}
+	return s.PreviewLogin(p)
 }
 
 // ParentOr returns the parent of a stack that is a preview, and otherwise the stack.

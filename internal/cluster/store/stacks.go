@@ -50,6 +50,5 @@ func (s *Snapshot) Maintenance(stack string) *cluster.Maintenance {
 // RequiresSignIn reports whether the team's sign-in is before a service's routes, by its label or by the rules of its
 // preview.
 func (s *Snapshot) RequiresSignIn(service *cluster.Service) bool {
-	p := s.PreviewOf(service)
-	return cluster.RequiresSignIn(service.Spec.Labels) || (p != nil && s.PreviewRules(p.Parent).RequiresSignIn())
+	return cluster.RequiresSignIn(service.Spec.Labels) || s.PreviewLoginOf(&service.Spec) == cluster.PreviewSignIn
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -31,10 +30,6 @@ func Preview(snap *store.Snapshot, p *cluster.Preview, written []swarm.ServiceSp
 
 	bounds := Bounds(snap, p)
 	bounds.Predecessors = findPredecessors(bounds.Parents, services, kept)
-	leaking := sync.OnceValue(func() map[string]bool {
-		return findLeakingServices(listProductionDoors(snap, p, bounds.Parents), rewriteRoutes(p, services))
-	})
-	bounds.OpensRoutes = func(spec *swarm.ServiceSpec) bool { return leaking()[spec.Name] }
 
 	derived, merged := preview.Derive(bounds, services), policy.For(snap, p.ID)
 	for i, spec := range derived.Services {
@@ -93,7 +88,6 @@ func Bounds(snap *store.Snapshot, p *cluster.Preview) preview.Bounds {
 		Preview:        p,
 		Egress:         policy.For(snap, p.ID).Egress,
 		IsEgressChosen: rules.Egress != "",
-		HasLogin:       rules.HasLogin(),
 		Parents:        map[string]*swarm.ServiceSpec{},
 	}
 	if p.HasData() {
@@ -108,18 +102,6 @@ func Bounds(snap *store.Snapshot, p *cluster.Preview) preview.Bounds {
 	}
 	for _, s := range snap.StackServices(p.Parent) {
 		b.Parents[p.OwnName(s.Spec.Name)] = new(policy.Fill(nil, s.Spec)) // b.Egress has the policy's part
-	}
-
-	// A single service is judged among those that the preview has, whose middlewares it may use.
-	production := sync.OnceValue(func() *doors.Doors { return listProductionDoors(snap, p, b.Parents) })
-	b.OpensRoutes = func(spec *swarm.ServiceSpec) bool {
-		specs := map[string]swarm.ServiceSpec{}
-		for _, s := range snap.StackServices(p.ID) {
-			specs[s.Spec.Name] = s.Spec
-		}
-
-		specs[spec.Name] = *spec
-		return findLeakingServices(production(), specs)[spec.Name]
 	}
 	return b
 }

@@ -22,8 +22,7 @@ type Records interface {
 	Swarm() *cluster.Swarm
 	Edge() *cluster.Edge
 	Maintenance(stack string) *cluster.Maintenance
-	Preview(stack string) *cluster.Preview
-	PreviewRules(parent string) cluster.PreviewSpec
+	PreviewLoginOf(*swarm.ServiceSpec) cluster.PreviewLogin
 }
 
 // Reach says who can connect to a published port.

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/cloudinfo"
 )
@@ -17,16 +19,15 @@ type mockRecords struct {
 	nodes       []cluster.Object
 	edge        *cluster.Edge
 	maintenance *cluster.Maintenance
-	preview     *cluster.Preview
-	rules       cluster.PreviewSpec
+	login       cluster.PreviewLogin
 }
 
 func (m mockRecords) OfKind(cluster.Kind) iter.Seq[cluster.Object] { return slices.Values(m.nodes) }
 func (m mockRecords) Swarm() *cluster.Swarm                        { return nil }
 func (m mockRecords) Edge() *cluster.Edge                          { return m.edge }
 func (m mockRecords) Maintenance(string) *cluster.Maintenance      { return m.maintenance }
-func (m mockRecords) Preview(string) *cluster.Preview              { return m.preview }
-func (m mockRecords) PreviewRules(string) cluster.PreviewSpec      { return m.rules }
+
+func (m mockRecords) PreviewLoginOf(*swarm.ServiceSpec) cluster.PreviewLogin { return m.login }
 
 // swarmWith returns a swarm of one node, which advertises the first address and has the others.
 func swarmWith(advertised string, addrs ...string) mockRecords {
@@ -104,7 +105,7 @@ func TestListSites(t *testing.T) {
 		"off shoal.edge=false" + host
 	closed := swarmWith("203.0.113.7")
 	closed.edge, closed.maintenance = &cluster.Edge{Spec: cluster.EdgeSpec{From: "cloudflare"}}, &cluster.Maintenance{}
-	preview := mockRecords{preview: &cluster.Preview{}, rules: cluster.PreviewSpec{SignIn: new(true)}}
+	preview := mockRecords{login: cluster.PreviewSignIn}
 
 	for _, c := range []struct {
 		records     Records

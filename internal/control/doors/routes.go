@@ -371,19 +371,19 @@ func (l *routeLabels) addSwarmChecks(r *Router) {
 		return
 	}
 
-	door, stack := &r.whole, l.specs[r.whole.Owner].Labels[cluster.LabelStack]
+	door := &r.whole
 	if edge := l.records.Edge(); edge != nil {
 		door.Checks = append(newAllowlist(edge.Spec.From), door.Checks...)
 	}
 
-	if p := l.records.Preview(stack); p != nil {
-		switch rules := l.records.PreviewRules(p.Parent); {
-		case rules.RequiresSignIn():
+	for _, service := range append([]string{door.Owner}, door.Services...) {
+		switch login := l.records.PreviewLoginOf(new(l.specs[service])); {
+		case login == cluster.PreviewSignIn:
 			r.open = "" // a branch cannot exempt itself from the previews' sign-in
 			if !door.Has(SignIn) {
 				door.Checks = append(door.Checks, Check{Kind: SignIn})
 			}
-		case rules.HasLogin():
+		case login != cluster.NoPreviewLogin && !door.Has(PreviewLogin):
 			door.Checks = append(door.Checks, Check{Kind: PreviewLogin})
 		}
 	}

@@ -65,23 +65,6 @@ func TestARestoreBringsBackAPortAroundTheSignIn(t *testing.T) {
 	w.want(errorOf(w.Control.CreateService(w.root, spec, control.UpdateOptions{Back: transition.Restore})), "")
 }
 
-func TestARenamedServiceGetsNoPublicPreview(t *testing.T) {
-	guarded := strings.Join([]string{router("r", "rule", "Host(`shop.test`)"), router("r", "middlewares", "office"),
-		label("traefik.http.middlewares.office.ipallowlist.sourcerange", "203.0.113.7")}, ",")
-
-	for submitted, keepsRoute := range map[string]bool{guarded: true, label("shoal.http", "shop.test"): false} {
-		w := newPreviewSwarm(t)
-		w.putService("shop_web", guarded)
-
-		sub := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop--a_app", submitted)})
-		w.want(errorOf(w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)), "")
-		if s, _ := w.Replica().ServiceByName("shop--a_app"); s.WantsEdge() != keepsRoute {
-			t.Errorf("got the labels %v, want a route: %t", s.Spec.Labels, keepsRoute)
-		}
-		w.want(w.deploy(w.root, "shop--a_other", label("shoal.http", "other-a.preview.test")), "production restricts")
-	}
-}
-
 func TestAnOperatorsVariableCannotLiftABindAddressInARename(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		loopback := labeled(cluster.LabelPublishAddress, "127.0.0.1")

@@ -174,20 +174,14 @@ func TestAnEgressListOutlastsAPrune(t *testing.T) {
 }
 
 func TestPreviewsStayClosedWhileProductionIsDown(t *testing.T) {
-	guarded := strings.Join([]string{router("r", "rule", "Host(`shop.test`)"), router("r", "middlewares", "office"),
-		label("traefik.http.middlewares.office.ipallowlist.sourcerange", "203.0.113.7")}, ",")
+	w := newPreviewSwarm(t)
+	w.putService("shop_web", label(cluster.LabelEgress, "none"))
+	w.want(w.Control.RemoveService(w.root, "shop_web"), "")
 
-	for submitted, keepsRoute := range map[string]bool{guarded: true, label("shoal.http", "shop.test"): false} {
-		w := newPreviewSwarm(t)
-		w.putService("shop_web", guarded+","+label(cluster.LabelEgress, "none"))
-		w.want(w.Control.RemoveService(w.root, "shop_web"), "")
-
-		sub := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop--a_web", submitted)})
-		w.want(errorOf(w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)), "")
-		s, _ := w.Replica().ServiceByName("shop--a_web")
-		if s.WantsEdge() != keepsRoute || s.Spec.Labels[cluster.LabelEgress] != "none" {
-			t.Errorf("got the labels %v, want no outbound access, and a route: %t", s.Spec.Labels, keepsRoute)
-		}
+	sub := stackOf(shoalapi.SubmittedService{Spec: w.specWith("shop--a_web", scaledTo(1))})
+	w.want(errorOf(w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)), "")
+	if s, _ := w.Replica().ServiceByName("shop--a_web"); s.Spec.Labels[cluster.LabelEgress] != "none" {
+		t.Errorf("got the labels %v, want no outbound access", s.Spec.Labels)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/derive"
@@ -106,41 +105,11 @@ func guessInternalOriginal(snap *store.Snapshot, p *cluster.Preview, planned net
 	return name
 }
 
-// checkLoginStays refuses rules that remove the login from a route that a preview has only because of that login.
-func checkLoginStays(snap *store.Snapshot, p *cluster.Preview, rules cluster.PreviewSpec) error {
-	bounds := derive.Bounds(snap, p)
-	removesLogin := bounds.HasLogin && !rules.HasLogin()
-	if !removesLogin || p.State == cluster.PreviewEnding {
-		return nil
-	}
-
-	bounds.HasLogin = false
-	for _, s := range snap.StackServices(p.ID) {
-		if bounds.LosesRoutes(&s.Spec) {
-			return refusal("without --login, anybody could reach %s, which production restricts.\n"+
-				"Remove that preview first: shoal stack rm %s", s.Spec.Name, p.ID)
-		}
-	}
-	return nil
-}
-
 // listPreviewWarnings says where a preview is more open than a new one would be: it was made by 0.4.0, or its parent
 // has changed since.
 func listPreviewWarnings(snap *store.Snapshot, p *cluster.Preview) (warnings []string) {
 	if !p.KeepsVolumes() {
 		return nil
-	}
-
-	bounds := derive.Bounds(snap, p)
-	for _, s := range snap.StackServices(p.ID) {
-		// Behind a login the files may ask for such a route, but 0.4.0 has added it without being asked.
-		parent := bounds.Parents[s.Spec.Name]
-		hasOnlyPorts := parent != nil && len(cluster.PortsOf(parent)) > 0 && len(preview.HostsOf(parent)) == 0
-		wasAddedUnasked := !p.IsDerived && hasOnlyPorts && bounds.OpensRoutes(&s.Spec)
-		if wasAddedUnasked || bounds.LosesRoutes(&s.Spec) {
-			warnings = append(warnings, fmt.Sprintf("preview %s loses the route to %s at its next deploy, because "+
-				"production restricts access: deploy the preview now, or remove it", p.ID, p.ShortName(s.Spec.Name)))
-		}
 	}
 
 	rules, volumes := snap.PreviewRules(p.Parent), listParentVolumes(snap, p.Parent)

@@ -24,7 +24,7 @@ const publishedWebPort = `"EndpointSpec":{"Ports":[{"Protocol":"tcp","TargetPort
 
 func TestTheManagerDerivesAPreview(t *testing.T) {
 	private := publishedWebPort + "," + label("shoal.publish.from", "203.0.113.7")
-	listed, ownRoute := label("shoal.egress", "10.0.0.5"), label("shoal.http", "web-a.preview.test=80")
+	listed := label("shoal.egress", "10.0.0.5")
 	traefik := router("r", "rule", "Host(`shop.test`)")
 	guarded := traefik + "," + router("r", "middlewares", "office") + "," +
 		label("traefik.http.middlewares.office.ipallowlist.sourcerange", "203.0.113.7")
@@ -33,11 +33,6 @@ func TestTheManagerDerivesAPreview(t *testing.T) {
 	for name, c := range map[string]struct{ parent, submitted, label, want string }{
 		"a public port":          {publishedWebPort, publishedWebPort, "shoal.http", "web-a.preview.test=80"},
 		"a private port":         {private, private, "shoal.http", ""},
-		"an older file":          {private, publishedWebPort, "shoal.http", ""},
-		"a client of 0.4.0":      {private, ownRoute, "shoal.http", ""},
-		"off the balancer":       {publishedWebPort + "," + label("shoal.balancer", "false"), ownRoute, "shoal.http", ""},
-		"a dropped allowlist":    {guarded, traefik, rule, ""},
-		"another host name":      {guarded, label("shoal.http", "www-a.preview.test=80"), "shoal.http", ""},
 		"a kept allowlist":       {guarded, guarded, rule, "Host(`web-a.preview.test`)"},
 		"no egress list":         {scaledTo(3), scaledTo(3), "shoal.egress", "public"},
 		"a dropped egress list":  {listed, scaledTo(1), "shoal.egress", "none"},
@@ -225,20 +220,18 @@ func TestALaterDumpHookTakesAVolumeOffTheList(t *testing.T) {
 	}
 }
 
-func TestALoginStaysWhileItGuardsAPrivatePort(t *testing.T) {
+func TestOnlyAPreviewsOperatorsGetItsPassword(t *testing.T) {
 	w := newPreviewSwarm(t)
-	w.putService("shop_adminer", publishedWebPort+","+label("shoal.publish.address", "127.0.0.1"))
+	password := w.Replica().Preview("shop--a").Password()
 
-	withLogin := previewRules
-	withLogin.Logins = []string{"kim:$2a$04$" + strings.Repeat("a", 53)}
-	removeLogin := func() error { return w.SetPreviewRules(w.root, "shop", previewRules) }
-
-	w.want(w.SetPreviewRules(w.root, "shop", withLogin), "")
-	w.wantOutcome("", removeLogin)
-
-	w.want(w.SetPreviewRules(w.root, "shop", withLogin), "")
-	w.want(w.deploy(w.root, "shop--a_adminer", label("shoal.http", "adminer-a.preview.test=80")), "")
-	w.wantOutcome("anybody could reach shop--a_adminer", removeLogin)
+	for grant, want := range map[string]string{"previewer:shop": password, "operator:shop": password, "viewer": ""} {
+		p, err := w.Preview(w.holding(cluster.Grant(grant)), "shop--a")
+		w.want(err, "")
+		if p.Login != cluster.PreviewPassword || p.Password != want || (want == "" && p.Mark != "") {
+			t.Errorf("%s: got the login %q with the password %q and the mark %q, want %q",
+				grant, p.Login, p.Password, p.Mark, want)
+		}
+	}
 }
 
 func TestAPreviewerCannotRemoveAnInheritedEgressList(t *testing.T) {
@@ -249,11 +242,9 @@ func TestAPreviewerCannotRemoveAnInheritedEgressList(t *testing.T) {
 	w.wantOutcome("outbound access", func() error { return w.deploy(previewer, "shop--a_web") })
 }
 
-func TestAnOlderPreviewsRouteAndDumpAreNamed(t *testing.T) {
+func TestAnOlderPreviewsDumpIsNamed(t *testing.T) {
 	w := newPreviewSwarm(t)
 	w.putVolumeUser("dump", "pg_dumpall")
-	w.putService("shop_adminer", publishedWebPort+","+label("shoal.publish.address", "127.0.0.1"))
-	w.putService("shop--a_adminer", label("shoal.http", "adminer-a.preview.test=80"))
 
 	old := cluster.ShallowCopy(w.Replica().Preview("shop--a"))
 	old.Copied = []string{"shop--a_dump"}
@@ -261,10 +252,8 @@ func TestAnOlderPreviewsRouteAndDumpAreNamed(t *testing.T) {
 
 	p, err := w.Preview(w.root, old.ID)
 	w.want(err, "")
-	for _, want := range []string{"shop--a loses the route to adminer", "shop--a holds a copy of production's dump"} {
-		if !strings.Contains(fmt.Sprint(p.Warnings), want) {
-			t.Errorf("got the warnings %q, want %q", p.Warnings, want)
-		}
+	if want := "shop--a holds a copy of production's dump"; !strings.Contains(fmt.Sprint(p.Warnings), want) {
+		t.Errorf("got the warnings %q, want %q", p.Warnings, want)
 	}
 }
 

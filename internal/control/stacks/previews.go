@@ -87,7 +87,6 @@ func settleSignIn(tx *store.Tx, parent string, spec *cluster.PreviewSpec) error 
 	spec.SignIn = cmp.Or(spec.SignIn, old.SignIn)
 	switch {
 	case !spec.RequiresSignIn():
-		spec.SignIn = nil
 		return nil
 	case len(spec.Logins) > 0:
 		return invalidArgument("previews have one kind of login: give --sign-in or --login, not both")
@@ -113,11 +112,8 @@ func checkPreviewRules(snap *store.Snapshot, parent string, spec cluster.Preview
 	}
 
 	for _, p := range snap.PreviewsOf(parent) {
-		if p.HasData() && p.KeepsVolumes() && (len(spec.Scrub) == 0 || p.Domain != "" && !spec.HasLogin()) {
-			return refusal("preview %s has data, for which --scrub and --login must stay: remove it first", p.ID)
-		}
-		if err := checkLoginStays(snap, p, spec); err != nil {
-			return err
+		if p.HasData() && p.KeepsVolumes() && len(spec.Scrub) == 0 {
+			return refusal("preview %s has data, for which --scrub must stay: remove it first", p.ID)
 		}
 	}
 
@@ -189,6 +185,13 @@ func DescribePreview(view visible.View, snap *store.Snapshot, p *cluster.Preview
 	}
 	if allowed := policy.For(snap, p.ID); allowed != nil {
 		out.Egress = allowed.Egress
+	}
+
+	if p.Domain != "" {
+		out.Login, out.Public = snap.PreviewLogin(p), snap.PublicServices(p)
+	}
+	if out.Login == cluster.PreviewPassword {
+		out.Password = p.Password()
 	}
 
 	out.Unscrubbed, out.Warnings = listUnscrubbed(snap, p), listPreviewWarnings(snap, p)
@@ -349,8 +352,6 @@ func checkPreviewAllowed(snap *store.Snapshot, r shoalapi.PreviewRequest) error 
 	case r.IsRehearsal:
 	case rules.Domain == "":
 		return lacks("a preview", "--domain DOMAIN")
-	case r.WithData && !rules.HasLogin():
-		return lacks("a preview with data", "--login FILE")
 	}
 	return nil
 }

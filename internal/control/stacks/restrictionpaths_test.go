@@ -6,13 +6,13 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/disaster"
 	"shoal.dev/shoal/internal/control/drill"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/tagcheck"
+	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
 
@@ -243,9 +243,9 @@ func (r stackRig) wantNoMoreOpen(x restriction, p *cluster.Preview, web shoalapi
 
 	got := &r.service(web.Spec.Name).Spec
 	isReachable := len(cluster.PortsOf(got)) > 0
-	routes, _ := labels.Claimed(got.Labels)
-	for _, router := range routes.Routers {
-		isReachable = isReachable || (len(router.Middlewares) == 0 && !isBehindSignIn(got))
+	for _, e := range routes.Build(r.Store.Snapshot()) {
+		hasLogin := e.Route.Preview.CookieKey != "" || e.Route.Access.SignIn
+		isReachable = isReachable || (e.Service == got.Name && !e.Route.Blocked && !hasLogin)
 	}
 
 	// A preview turns ports into routes, and renames middlewares.

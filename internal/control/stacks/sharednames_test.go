@@ -2,12 +2,10 @@ package stacks_test
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -115,24 +113,5 @@ func TestNamesThatStacksShare(t *testing.T) {
 				t.Errorf("got %v, want the refusal %q", err, c.refusal)
 			}
 		})
-	}
-}
-
-func TestAPreviewKeepsThePathThatANeighborGuards(t *testing.T) {
-	elsewhere := strings.Replace(guardsPath, "service=app", "service=other", 1)
-	for guard, keepsRoute := range map[string]bool{guardsPath: false, elsewhere: true} {
-		w := newPreviewSwarm(t)
-		w.want(w.takeStep("shop_web"+openSite), "")
-		w.want(w.takeStep("login_web"+guard), "")
-
-		spec := w.specWith("shop--a_web", router("s", "rule", "Host(`pay.test`)"),
-			label("traefik.http.services.app.loadbalancer.server.port", "80"))
-		sub := stackOf(shoalapi.SubmittedService{Spec: spec})
-		w.want(errorOf(w.SubmitStack(w.holding("previewer:shop"), "shop--a", sub)), "")
-
-		i := slices.IndexFunc(w.Replica().StackServices("shop--a"), (*cluster.Service).WantsEdge)
-		if (i >= 0) != keepsRoute {
-			t.Errorf("with%s: got a route: %t, want %t", guard, i >= 0, keepsRoute)
-		}
 	}
 }

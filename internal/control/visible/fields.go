@@ -134,7 +134,7 @@ var publicFields = map[string]string{
 	"cluster.Outcome": "Number ID Origin State Service WentBack Stayed Migrated WasLive WasWritten " +
 		"KeptRestrictions SetAside Connected LeftDataAlone OtherWriters",
 
-	"shoalapi.Preview": "Preview Status URLs EndsAt",
+	"shoalapi.Preview": "Preview Status URLs EndsAt Login Public",
 	"cluster.Preview":  "ID Meta Parent Name Domain Branch Copied State Left",
 
 	"shoalapi.Following": "Stack Spec Owner Status PreviewOf Stopped Paused Hook Attempts",

@@ -1,6 +1,9 @@
 package routes
 
 import (
+	"cmp"
+	"crypto/sha1"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +13,38 @@ import (
 	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 )
+
+// addPreviewLogin puts a preview's password before a route if its owner needs one, or a service behind it does. It
+// comes ahead of all that the labels ask for, and the tasks never see it. [resolver.addSignIn] adds the team's sign-in.
+func (r *resolver) addPreviewLogin(route *httproute.Route, owner *cluster.Service) {
+	p := r.snap.PreviewOf(owner)
+	if p == nil {
+		return
+	}
+
+	route.Preview = httproute.Preview{Stack: p.ID, HostSuffix: p.HostSuffix()}
+	login := r.snap.PreviewLoginOf(&owner.Spec)
+	for _, name := range route.Upstream.Services {
+		if s, ok := r.snap.ServiceByName(name); ok {
+			login = cmp.Or(login, r.snap.PreviewLoginOf(&s.Spec))
+		}
+	}
+
+	auth := &httproute.BasicAuth{Realm: "previews of " + p.Parent, RemoveHeader: true}
+	switch login {
+	case cluster.PreviewAccounts:
+		auth.Users = r.snap.PreviewRules(p.Parent).Logins
+	case cluster.PreviewPassword:
+		// The password is random, so it needs neither a salt nor a slow hash. Every manager derives the same line.
+		hash := sha1.Sum([]byte(p.Password()))
+		auth.Users = []string{cluster.PreviewUser + ":{SHA}" + base64.StdEncoding.EncodeToString(hash[:])}
+	default:
+		return
+	}
+
+	route.Middlewares = append(route.Middlewares, httproute.Middleware{BasicAuth: auth})
+	route.Preview.CookieKey = p.Mark
+}
 
 // addSignIn puts the team's sign-in before a route if its owner asks for that, or a service behind it does. So no other
 // service's router leads around a sign-in.
@@ -52,10 +87,10 @@ func (r *resolver) addSignIn(e *Entry) error {
 	return nil
 }
 
-// findExceptions returns the exceptions to a service's sign-in. The sign-in of previews has none, since an admin has
-// asked for it, and any branch can change the labels.
+// findExceptions returns the exceptions to a service's sign-in. The sign-in of previews has none, since any branch can
+// change the labels.
 func (r *resolver) findExceptions(s *cluster.Service) (httproute.OpenPaths, httproute.Origins) {
-	if p := r.snap.PreviewOf(s); p != nil && r.snap.PreviewRules(p.Parent).RequiresSignIn() {
+	if r.snap.PreviewLoginOf(&s.Spec) == cluster.PreviewSignIn {
 		return "", ""
 	}
 	return cluster.SignInExceptionsOf(s.Spec.Labels)

@@ -23,6 +23,57 @@ func servedConsole() *cluster.Console {
 	return &cluster.Console{Enabled: true, Spec: cluster.ConsoleSpec{Host: "ops.test", Port: 443}}
 }
 
+func TestAPreviewIsClosedByDefault(t *testing.T) {
+	const (
+		inPreview = " com.docker.stack.namespace=shop--a"
+		web       = "shop--a_web shoal.http=a.test" + inPreview
+	)
+	site, public := []string{web}, []string{"web"}
+
+	for name, tt := range map[string]struct {
+		services            []string
+		rules               cluster.PreviewSpec
+		hasConsole, hasData bool
+		want                string
+	}{
+		"no console":          {services: site, want: "preview"},
+		"a console":           {services: site, hasConsole: true, want: "sign-in"},
+		"--sign-in=false":     {site, cluster.PreviewSpec{SignIn: new(false)}, true, false, "preview"},
+		"--login":             {site, cluster.PreviewSpec{Logins: []string{"kim:hash"}}, true, false, "kim"},
+		"--public":            {site, cluster.PreviewSpec{Public: public}, true, false, "anyone"},
+		"--public with data":  {site, cluster.PreviewSpec{Public: public}, false, true, "preview"},
+		"--public of another": {site, cluster.PreviewSpec{Public: []string{"api"}}, false, false, "preview"},
+		"a public service's own sign-in": {
+			[]string{web + signsIn}, cluster.PreviewSpec{Public: public}, true, false, "sign-in",
+		},
+		"a public service's router to a tool": {
+			[]string{"shop--a_web" + usesLB + inPreview, "shop--a_tool" + balancer + inPreview},
+			cluster.PreviewSpec{Public: public}, false, false, "preview",
+		},
+	} {
+		p := &cluster.Preview{ID: "shop--a", Parent: "shop", Name: "a", Domain: "test", Mark: "mark"}
+		if tt.hasData {
+			p.Copied = []string{"shop--a_db"}
+		}
+		console := servedConsole()
+		console.Enabled = tt.hasConsole
+
+		table := tableFor(t, tt.services, p, console, &cluster.PreviewRules{ID: "shop", Spec: tt.rules})
+		e, got := table[len(table)-1], "anyone"
+		switch {
+		case e.Problem != "":
+			got = e.Problem
+		case len(e.Route.Middlewares) > 0:
+			got, _, _ = strings.Cut(e.Route.Middlewares[0].BasicAuth.Users[0], ":")
+		case e.Route.Access.SignIn:
+			got = "sign-in"
+		}
+		if got != tt.want {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
 func TestAccess(t *testing.T) {
 	paused := func() cluster.Object { return &cluster.Maintenance{ID: "shop", IsOn: true} }
 	for name, tt := range map[string]struct {

@@ -71,8 +71,9 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 		RawPath: src.defs.RawPath,
 	}
 
-	err := cmp.Or(src.err, r.addPreviewLogin(&e.Route, src),
-		r.setUpstream(&e.Route, src, name), r.addMiddlewares(&e.Route, src, router.Middlewares))
+	err := cmp.Or(src.err, r.setUpstream(&e.Route, src, name))
+	r.addPreviewLogin(&e.Route, src.service)
+	err = cmp.Or(err, r.addMiddlewares(&e.Route, src, router.Middlewares))
 	if err == nil {
 		err = r.addSignIn(e)
 	}
@@ -88,26 +89,6 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 	}
 
 	return e
-}
-
-// addPreviewLogin puts the login of a preview ahead of all that its labels ask for. Its tasks never see the password.
-func (r *resolver) addPreviewLogin(route *httproute.Route, src source) error {
-	p := r.snap.PreviewOf(src.service)
-	if p == nil {
-		return nil
-	}
-
-	route.Preview = httproute.Preview{Stack: p.ID, HostSuffix: p.HostSuffix()}
-	switch rules := r.snap.PreviewRules(p.Parent); {
-	case rules.RequiresSignIn(): // see addSignIn
-	case len(rules.Logins) > 0:
-		login := &httproute.BasicAuth{Users: rules.Logins, Realm: "previews of " + p.Parent, RemoveHeader: true}
-		route.Middlewares = append(route.Middlewares, httproute.Middleware{BasicAuth: login})
-		route.Preview.CookieKey = p.Mark
-	case p.HasData() || p.State == cluster.PreviewEnding:
-		return errors.New("its preview is ending")
-	}
-	return nil
 }
 
 // disagreementError names two services that define a middleware or a load balancer differently.

@@ -148,6 +148,31 @@ func fitPreview(out *output.Printer, stack *compose.Stack, p *shoalapi.Preview) 
 	return changes
 }
 
+// describeLogin says how visitors get into a preview. It leaves out the password for a Git branch, whose output the
+// swarm keeps.
+func describeLogin(out *output.Printer, opts Options) {
+	p := opts.preview()
+
+	var login string
+	switch {
+	case p.Login == cluster.NoPreviewLogin:
+		return
+	case p.Login == cluster.PreviewSignIn:
+		login = "the team's sign-in"
+	case p.Login == cluster.PreviewAccounts:
+		login = "an account of the stack's previews"
+	case opts.Commit != nil:
+		login = "the password in 'shoal stack previews " + p.ID + "'"
+	default:
+		login = "user " + cluster.PreviewUser + ", password " + p.Password
+	}
+
+	if len(p.Public) > 0 {
+		login += "; none for " + text.List(p.Public)
+	}
+	out.Printf("Login: %s", login)
+}
+
 // withheldFiles returns the paths that no build or mount may take. A branch has its whole checkout anyway.
 func withheldFiles(opts Options, stack *compose.Stack) []string {
 	if opts.Commit != nil {

@@ -80,6 +80,7 @@ func (s Submitted) printOutcome(state string) {
 		isUnchanged = isUnchanged && (wasAtRest || cluster.Scheduled(&old.Spec))
 	}
 
+	describeLogin(s.out, s.opts)
 	if isUnchanged {
 		s.out.Printf("Nothing has changed since revision %d.", s.Number)
 		return

@@ -31,8 +31,8 @@ const (
 )
 
 // previewSettings lists the flags of `stack previews` that change the rules, in the order in which they apply.
-var previewSettings = strings.Fields(`domain max ttl sleep-after secret share login sign-in egress data-egress
-	scrub copy empty`)
+var previewSettings = strings.Fields(`domain max ttl sleep-after secret share login sign-in public egress
+	data-egress scrub copy empty`)
 
 // passwordHash matches the start of the hashes that htpasswd writes.
 var passwordHash = regexp.MustCompile(`^(\$(apr1|[156]|2[abxy])\$|\{SHA\})`)
@@ -82,6 +82,8 @@ func readPreviewSetting(flags *pflag.FlagSet, name, parent string, spec *cluster
 		spec.DataEgress = strings.Join(given, ",")
 	case "share":
 		spec.Shared = list
+	case "public":
+		spec.Public = list
 	case "copy":
 		spec.Copy = addVolumes(parent, spec.Copy, list, clears)
 		spec.Empty = removeVolumes(parent, spec.Empty, list)

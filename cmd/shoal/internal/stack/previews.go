@@ -36,9 +36,12 @@ func newPreviewsCommand(dockerCLI *dryrun.Cli) *cobra.Command {
 		Long: `List the preview environments of a stack. With options, the command turns
 previews on or changes their settings, which requires the admin role. Omitted
 options keep their values, and the value "none" empties a list. --scrub,
---copy and --empty add to their lists; to replace one, start it with "none".`,
+--copy and --empty add to their lists; to replace one, start it with "none".
+
+A preview has the team's sign-in if the swarm has a console, and otherwise a
+generated password, which this command shows.`,
 		Example: `  shoal stack previews shop --domain preview.example.org
-  shoal stack previews shop --scrub db=scrub.sh --login logins.txt`,
+  shoal stack previews shop --scrub db=scrub.sh --public web`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			ctx, path := cmd.Context(), shoalapi.PathPreviewRules.For(args[0])
@@ -69,7 +72,8 @@ options keep their values, and the value "none" empties a list. --scrub,
 		"In previews, give the Compose file's secret NAME the value of SECRET, as `NAME=SECRET`")
 	flags.StringSlice("share", nil, "Let previews use the shared object or build secret with this `name`")
 	flags.String("login", "", "Require visitors to sign in with one of the USER:PASSWORD lines in this `file`")
-	flags.Bool("sign-in", false, "Require visitors to sign in to the team's console, instead of --login")
+	flags.Bool("sign-in", false, "Require the team's sign-in, or with =false a password even if there is a console")
+	flags.StringSlice("public", nil, "Let everybody visit this `service` in previews without data")
 	flags.StringSlice("egress", nil, "Outbound access for builds and for previews without data (default public)")
 	flags.StringSlice("data-egress", nil, "Outbound access for previews with data (default none)")
 	flags.StringSlice("scrub", nil,
@@ -141,6 +145,7 @@ func printPreviewRules(w io.Writer, parent string, s cluster.PreviewSpec) {
 		users = []string{"the team's sign-in"}
 	}
 	row("Logins", users...)
+	row("Public", s.Public...)
 	row("Secrets", secrets...)
 	row("Shared", s.Shared...)
 	row("Egress", s.Egress)
@@ -157,7 +162,7 @@ func printPreviews(w io.Writer, all []shoalapi.Preview) {
 	}
 
 	table := daemon.NewTable(w, 0)
-	fmt.Fprintln(table, "\nPREVIEW\tSTATE\tDATA\tENDS IN\tADDRESS")
+	fmt.Fprintln(table, "\nPREVIEW\tSTATE\tDATA\tENDS IN\tLOGIN\tADDRESS")
 	for _, p := range all {
 		data, left := "-", "-"
 		if p.HasData() && p.KeepsVolumes() {
@@ -166,7 +171,12 @@ func printPreviews(w io.Writer, all []shoalapi.Preview) {
 		if p.State != cluster.PreviewEnding {
 			left = timespec.Approximate(max(time.Until(p.EndsAt), time.Second))
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", p.ID, p.Status, data, left, cmp.Or(strings.Join(p.URLs, " "), "-"))
+		login := cmp.Or(string(p.Login), "-")
+		if p.Password != "" {
+			login = cluster.PreviewUser + ":" + p.Password
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n",
+			p.ID, p.Status, data, left, login, cmp.Or(strings.Join(p.URLs, " "), "-"))
 	}
 	table.Flush()
 
@@ -190,6 +200,9 @@ func addPreviewsToList(ls *cobra.Command, dockerCLI command.Cli) {
 		}
 
 		all, _ := listPreviews(cmd.Context(), dockerCLI, "") // the list is useful without them
+		for i := range all {
+			all[i].Password = "" // a list of stacks ends up in logs and bug reports
+		}
 		printPreviews(dockerCLI.Err(), all)
 		return nil
 	}
