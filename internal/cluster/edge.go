@@ -65,10 +65,18 @@ type Edge struct {
 	Spec    EdgeSpec
 	// Token identifies this swarm's edges; see [httproute.ProbePath]. It is public.
 	Token string
+	// Borrowers is set by the upgrade from 0.7.0, and never grows.
+	Borrowers []Borrower `json:",omitempty"`
 	// AccountKey is the private key of the ACME account, in SEC 1 DER. It is empty until the first order.
 	AccountKey    []byte         `json:",omitempty"`
 	RemovedGuards []RemovedGuard `json:",omitempty"`
 	ClosedRouters []ClosedRouter `json:",omitempty"`
+}
+
+// Borrower is a router that may use any stack's load balancer of that name, because it did before the upgrade.
+type Borrower struct {
+	// Service is the name of the service with the router.
+	Service, Router, Balancer string
 }
 
 // RemovedGuard is a service that was removed outside a deploy, and whose checked routes would fall to wider ones. The

@@ -28,7 +28,7 @@ var (
 	// openingSteps run under each new leader while the upgrade is unfinished.
 	openingSteps = []step{findUnacceptedVariables, recordReplacedData, forgetReplacedData, markEarlierRules}
 	// finishingSteps are numbered from 1 by [cluster.Swarm.NextMigration].
-	finishingSteps = []step{removeVersionLabels}
+	finishingSteps = []step{removeVersionLabels, recordBorrowers}
 )
 
 // Open migrates the records as far as the release before can read them, or goes on with an interrupted

@@ -39,6 +39,10 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 		}
 	}
 
+	if err := f.checkLenders(was, defs); err != nil {
+		return err
+	}
+
 	hosts, err := f.newHosts(was, defs)
 	if err != nil {
 		return err
@@ -54,6 +58,24 @@ func (f fence) checkRoutes(old, spec *swarm.ServiceSpec) error {
 		}
 	}
 
+	return nil
+}
+
+// checkLenders refuses a router that begins to name a service which is not shared with the stack. One that does not
+// exist counts as such, since another stack may create it.
+func (f fence) checkLenders(was, defs *labels.Definitions) error {
+	for _, name := range sortedKeys(defs.Routers) {
+		r, old := defs.Routers[name], cmp.Or(was.Routers[name], &labels.Router{})
+		if r.Lender == "" || (r.Lender == old.Lender && r.Service == old.Service) {
+			continue
+		}
+
+		s, exists := f.snap.ServiceByName(r.Lender)
+		if !exists || (!f.owns(s.Spec.Labels) && !f.isSharedWith(s.Spec.Name, s.Spec.Labels)) {
+			return fmt.Errorf("load balancer %q of service %s, which does not exist or lacks the label %s",
+				r.Service, r.Lender, LabelShared)
+		}
+	}
 	return nil
 }
 
@@ -133,7 +155,9 @@ func namesIn(d *labels.Definitions) (defined map[string]any, used map[string]boo
 	}
 
 	for _, r := range d.Routers {
-		used[fmt.Sprintf(balancer, r.Service)] = true
+		if r.Lender == "" { // see checkLenders
+			used[fmt.Sprintf(balancer, r.Service)] = true
+		}
 		middlewares = append(middlewares, r.Middlewares...)
 	}
 	for _, name := range middlewares {

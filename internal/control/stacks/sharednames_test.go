@@ -68,7 +68,6 @@ func TestNamesThatStacksShare(t *testing.T) {
 		{"a neighbor loses its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
 			" .routers.r.service=app|stg_app" + balancer + "|stg_gate" + front + "|stg_app", opens},
 		{"a copy with a renamed router appears", production + renamed, opens},
-		{"its load balancer is removed", staging + "|rm stg_app", "first remove stg_web"},
 		{"a hidden site appears", hidden + "|pay_web .routers.r.rule=Host(`pay.test`)", "shoal.edge=false"},
 		{"the same after a removal", hidden + "|rm pay_web|pay_web shoal.http=pay.test", "shoal.edge=false"},
 		{"a port around a neighbor's guard", guarded + "|pay_web port" + openSite, opens},

@@ -17,6 +17,7 @@ const (
 	signsIn  = " shoal.http.sign-in=true"
 	balancer = " .services.lb.loadbalancer.server.port=80"
 	usesLB   = " .routers.r.rule=Host(`a.test`) .routers.r.service=lb"
+	borrows  = " .routers.r.rule=Host(`a.test`) .routers.r.service=b/lb"
 )
 
 func servedConsole() *cluster.Console {
@@ -88,10 +89,10 @@ func TestAccess(t *testing.T) {
 		"no console":       {[]string{"a shoal.http=a.test" + signsIn}, &cluster.Console{}, "needs the team's console"},
 		"any host":         {[]string{"a .routers.r.rule=PathPrefix(`/`)" + signsIn}, servedConsole(), "with Host()"},
 		"another service's router": {
-			[]string{"a" + usesLB + inBlog, "b" + balancer + signsIn + inShop}, servedConsole(), "[b] {true shop }",
+			[]string{"a" + borrows + inBlog, "b" + balancer + signsIn + inShop}, servedConsole(), "[b] {true shop }",
 		},
 		"two sign-ins": {
-			[]string{"a" + usesLB + signsIn + inBlog, "b" + balancer + signsIn + inShop}, servedConsole(), "two stacks",
+			[]string{"a" + borrows + signsIn + inBlog, "b" + balancer + signsIn + inShop}, servedConsole(), "two stacks",
 		},
 		"an open twin": {
 			[]string{"a shoal.http=a.test" + inBlog, "b shoal.http=a.test" + signsIn + inShop}, servedConsole(),
@@ -102,8 +103,8 @@ func TestAccess(t *testing.T) {
 		"ended":        {[]string{"a shoal.http=a.test" + inShop}, &cluster.Maintenance{ID: "shop"}, "[a] {false  }"},
 		"of another":   {[]string{"a shoal.http=a.test" + inBlog}, paused(), "[a] {false  }"},
 		"shared route": {[]string{"a shoal.http=a.test" + inShop, "b shoal.http=a.test" + inBlog}, paused(), "[b] {false  }"},
-		"of the owner": {[]string{"a" + usesLB + inShop, "b" + balancer + inBlog}, paused(), "[b] {false  shop}"},
-		"of the tasks": {[]string{"a" + usesLB + inBlog, "b" + balancer + inShop}, paused(), "[b] {false  shop}"},
+		"of the owner": {[]string{"a" + borrows + inShop, "b" + balancer + inBlog}, paused(), "[b] {false  shop}"},
+		"of the tasks": {[]string{"a" + borrows + inBlog, "b" + balancer + inShop}, paused(), "[b] {false  shop}"},
 		"blocked":      {[]string{"a shoal.http=a.test" + signsIn + inShop}, paused(), "[a] {false  } responds with 503"},
 	} {
 		var rows []string

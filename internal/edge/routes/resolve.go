@@ -42,21 +42,20 @@ func (s source) asDefiner() labels.Definer {
 // resolver resolves the names in labels.
 type resolver struct {
 	snap        *store.Snapshot
+	all         func() []source
 	definers    func() map[string][]source // see indexDefinitions
 	config      *TraefikConfig
 	copiedBytes int // of the current service's routes
-
-	deployedBalancers map[string]map[string]bool // by stack; filled on demand
 }
 
 // newResolver returns a resolver that calls all only if a service refers to another's labels.
 func newResolver(snap *store.Snapshot, all func() []source) *resolver {
+	all = sync.OnceValue(all)
 	return &resolver{
 		snap:     snap,
+		all:      all,
 		config:   ReadTraefikConfig(snap, snap.EdgeSettings().TraefikConfig),
 		definers: sync.OnceValue(func() map[string][]source { return indexDefinitions(all()) }),
-
-		deployedBalancers: map[string]map[string]bool{},
 	}
 }
 
@@ -117,30 +116,15 @@ func indexDefinitions(sources []source) map[string][]source {
 	return index
 }
 
-// findDefinition returns the services whose definition of a name counts for from. They must agree.
-func findDefinition[T any](
-	r *resolver,
-	from source,
-	kind, name string,
-	get func(*labels.Definitions) *T,
-) ([]source, error) {
-	if get(from.defs) != nil { // the usual case needs no other service's labels
-		return []source{from}, nil
-	}
-
-	what := fmt.Sprintf("%s %q", kind, name)
-	all := slices.DeleteFunc(slices.Clone(r.definers()[name]), func(src source) bool { return get(src.defs) == nil })
-	found := labels.ChooseDefiners(all, from.asDefiner(), source.asDefiner)
-	for _, src := range found {
-		if !reflect.DeepEqual(get(found[0].defs), get(src.defs)) {
-			return nil, disagreementError{[2]string{found[0].service.Spec.Name, src.service.Spec.Name}, what}
+// checkAgreement returns an error unless the services define a middleware or a load balancer alike.
+func checkAgreement(definers []source, kind, name string, get func(*labels.Definitions) any) error {
+	for _, src := range definers[1:] {
+		if !reflect.DeepEqual(get(definers[0].defs), get(src.defs)) {
+			services := [2]string{definers[0].service.Spec.Name, src.service.Spec.Name}
+			return disagreementError{services, fmt.Sprintf("%s %q", kind, name)}
 		}
 	}
-	if len(found) == 0 {
-		return nil, fmt.Errorf("%s is not defined: add its labels to any service", what)
-	}
-
-	return found, nil
+	return nil
 }
 
 func (r *resolver) setUpstream(route *httproute.Route, from source, router string) error {
@@ -149,21 +133,12 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, router strin
 		return nil
 	}
 
-	get := func(d *labels.Definitions) *labels.Service {
-		if name == "" {
-			return &labels.Service{}
-		}
-		return d.Services[name]
-	}
-	owners, err := findDefinition(r, from, "load balancer", name, get)
+	owners, err := r.findBalancer(from, router)
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(r.checkMayBorrow(from, router, owners), r.checkNotClosed(from, router, owners)); err != nil {
-		return err
-	}
 
-	balancer := get(owners[0].defs).LoadBalancer
+	balancer := cmp.Or(owners[0].defs.Services[name], &labels.Service{}).LoadBalancer // "" is the default port
 	if balancer.HealthCheck != nil && !r.fits(balancer.HealthCheck) ||
 		balancer.Sticky != nil && !r.fits(balancer.Sticky) {
 		return errTooLarge
@@ -234,13 +209,18 @@ func (r *resolver) findMiddleware(from source, name string) (*httproute.Middlewa
 		return m, r.config.source(), err
 	}
 
-	get := func(d *labels.Definitions) *httproute.Middleware { return d.Middlewares[name] }
-	owners, err := findDefinition(r, from, "middleware", name, get)
-	if err != nil {
-		return nil, source{}, err
+	if m := from.defs.Middlewares[name]; m != nil { // the usual case needs no other service's labels
+		return m, from, nil
 	}
 
-	return get(owners[0].defs), owners[0], nil
+	all := filterSources(r.definers()[name], func(src source) bool { return src.defs.Middlewares[name] != nil })
+	owners := labels.ChooseDefiners(all, from.asDefiner(), source.asDefiner)
+	if len(owners) == 0 {
+		return nil, source{}, fmt.Errorf("middleware %q is not defined: add its labels to any service", name)
+	}
+
+	err := checkAgreement(owners, "middleware", name, func(d *labels.Definitions) any { return d.Middlewares[name] })
+	return owners[0].defs.Middlewares[name], owners[0], err
 }
 
 // fits counts a setting toward the current service's limit, and reports whether it is within it.

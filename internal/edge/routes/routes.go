@@ -19,7 +19,7 @@ import (
 )
 
 // Table lists the routes of a swarm in order of precedence. It depends on the specs of the services, the edge and the
-// console, on the own certificates, on the stacks' maintenance and revisions, and on the [TraefikConfig].
+// console, on the own certificates, on the stacks' maintenance, and on the [TraefikConfig].
 type Table []*Entry
 
 // Entry is a route with its origin. For a service without a readable rule, only Service and Problem are set.
@@ -239,9 +239,6 @@ func Outdates(e store.Event) bool {
 	if e.Kind == cluster.KindConfig {
 		// The edge's config is never created or removed while in use, and a rotation updates it by renaming it.
 		return e.Old != nil && e.New != nil
-	}
-	if listCurrentRevisions(e.Old) != listCurrentRevisions(e.New) {
-		return true
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole ||
 		e.Kind == cluster.KindOwnCertificate || e.Kind == cluster.KindPreviewRules || changesAccess(e)

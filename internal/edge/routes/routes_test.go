@@ -109,11 +109,25 @@ func TestBuild(t *testing.T) {
 			[]string{"a" + usesLB + inS, "b" + lb + inS, "c" + usesLB + inT, "d" + lb + inT},
 			[]string{"[b d]:81;"},
 		},
-		"blue and green behind a third stack": {
-			[]string{"a" + usesLB + " com.docker.stack.namespace=u", "b" + lb + inS, "d" + lb + inT},
-			[]string{"[b d]:81;"},
+		"blue gives way to green": {
+			[]string{"a" + usesLB + inS, "c" + usesLB + inT, "d" + lb + inT}, []string{"[d]:81;"},
 		},
-		"missing": {[]string{usesM}, []string{`blocked; middleware "m" is not defined`}},
+		"staging lacks its tasks": {
+			[]string{"a" + usesLB + inS, "b .routers.r.rule=Host(`b.test`)" + lb + inT},
+			[]string{`blocked; load balancer "lb" is not defined in the router's stack`, "[b]:81;"},
+		},
+		"a stack's tasks for no stack": {[]string{"a" + usesLB, "b" + lb + inT}, []string{"blocked; load balancer"}},
+		"no stack's tasks for a stack": {[]string{"a" + usesLB + inS, "b" + lb}, []string{"blocked; load balancer"}},
+		"a named service": {
+			[]string{router + " .routers.r.service=d/LB" + lb + inS, "b" + lb + inS, "d" + lb + inT, "e" + lb + inT},
+			[]string{"[d]:81;"},
+		},
+		"a named service is missing": {
+			[]string{router + " .routers.r.service=d/lb" + inS, "b" + lb + inS},
+			[]string{`blocked; load balancer "lb" is not defined by service d`},
+		},
+		"half a name": {[]string{router + " .routers.r.service=/lb"}, []string{"blocked; labels"}},
+		"missing":     {[]string{usesM}, []string{`blocked; middleware "m" is not defined`}},
 		"chain": {[]string{usesM + " .middlewares.m.chain.middlewares=n,n .middlewares.n.addprefix.prefix=/n"},
 			[]string{"[a]:80 /n /n;"}},
 		"chain of itself": {[]string{usesM + " .middlewares.m.chain.middlewares=m,m"},

@@ -76,6 +76,12 @@ func (d *Definitions) setService(r *Router) (err error) {
 	if r.Service == NoService || d.Services[r.Service] != nil {
 		return nil
 	}
+	if lender, name, ok := strings.Cut(r.Service, "/"); ok {
+		if lender == "" || name == "" {
+			return fmt.Errorf("service %q must be NAME or SERVICE/NAME, such as shop_web/app", r.Service)
+		}
+		r.Lender, r.Service = lender, name
+	}
 	if r.Service != "" {
 		r.Service, err = trimProvider(r.Service)
 		return err

@@ -73,6 +73,8 @@ type Router struct {
 	Hosts     []string `label:"-"` // those in Rule and TLS.Domains, sorted
 	Paths     []string `label:"-"`
 	OnlyHosts bool     `label:"-"`
+	// Lender is the swarm service that defines the load balancer, if the label names it as SERVICE/NAME.
+	Lender string `label:"-"`
 }
 
 // Service holds the labels below traefik.http.services.NAME.
