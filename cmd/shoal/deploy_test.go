@@ -31,6 +31,8 @@ type deploySwarm struct {
 	failures atomic.Int32
 	// requests counts all of them.
 	requests atomic.Int32
+	// downloaded counts the bytes of the responses' bodies.
+	downloaded atomic.Int64
 	// submittedAt is that count at the last submission.
 	submittedAt atomic.Int32
 	// level, if set, replaces the answer of the route that says whether an upgrade is finished. "" is a missing route.
@@ -63,8 +65,20 @@ func (s *deploySwarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if n := s.requests.Add(1); strings.HasSuffix(r.URL.Path, "/revisions") {
 		s.submittedAt.Store(n)
 	}
-	s.api.ServeHTTP(w, r)
+	s.api.ServeHTTP(countingWriter{w, &s.downloaded}, r)
 }
+
+type countingWriter struct {
+	http.ResponseWriter
+	count *atomic.Int64
+}
+
+func (w countingWriter) Write(p []byte) (int, error) {
+	w.count.Add(int64(len(p)))
+	return w.ResponseWriter.Write(p)
+}
+
+func (w countingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // meet reports false if a request has waited in vain for the other request of s.meeting.
 func (s *deploySwarm) meet(r *http.Request) bool {
@@ -93,6 +107,8 @@ func (s *deploySwarm) meet(r *http.Request) bool {
 //	level JSON            makes the daemon answer so about its upgrade; with '', it lacks that route
 //	together              fails the next deploy unless it asks for the state and the variables in one round trip
 //	requests N            prints how many requests two deploys of N services take, with a secret for each
+//	wide N                writes a compose.yaml with N services
+//	downloads KB ARG...   runs shoal, and fails if it downloads more than KB kilobytes
 //	waited N              fails if more than N requests have followed the last submission
 func TestDeploy(t *testing.T) {
 	if testing.Short() {
@@ -123,6 +139,26 @@ func TestDeploy(t *testing.T) {
 				ts.Check(ts.Exec("shoal", "deploy", "--detach", "-q", "-f", "many.yaml", "-p", "many"+args[0]))
 			}
 			fmt.Fprintln(ts.Stdout(), swarmOf(ts).requests.Load())
+		},
+		"wide": func(ts *testscript.TestScript, _ bool, args []string) {
+			n, err := strconv.Atoi(args[0])
+			ts.Check(err)
+
+			file := "name: many\nnetworks:\n  default: {ipam: {config: [{subnet: 10.200.0.0/22}]}}\nservices:\n"
+			for i := range n {
+				file += fmt.Sprintf("  s%d: {image: 'app:1', environment: [WORD=$WORD]}\n", i)
+			}
+			ts.Check(os.WriteFile(ts.MkAbs("compose.yaml"), []byte(file), 0o600))
+		},
+		"downloads": func(ts *testscript.TestScript, _ bool, args []string) {
+			limit, err := strconv.ParseInt(args[0], 10, 64)
+			ts.Check(err)
+
+			swarmOf(ts).downloaded.Store(0)
+			ts.Check(ts.Exec("shoal", args[1:]...))
+			if got := swarmOf(ts).downloaded.Load(); got > 1000*limit {
+				ts.Fatalf("got %d bytes, want at most %d kB", got, limit)
+			}
 		},
 		"waited": func(ts *testscript.TestScript, _ bool, args []string) {
 			limit, err := strconv.Atoi(args[0])

@@ -23,7 +23,7 @@ import (
 func checkCorrections(
 	ctx context.Context, cli command.Cli, opts Options, stack *compose.Stack, before deployed.Stack,
 ) error {
-	if len(before.Services) == 0 || opts.AcceptsCorrections {
+	if len(before.Services) == 0 || opts.AcceptsCorrections || opts.onlyCompares {
 		return nil
 	}
 

@@ -5,6 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -68,6 +72,33 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 		}
 	}
 	return all, nil
+}
+
+// readDeployed reads what the swarm has of the stack. A comparison of some services needs only their specs, and those
+// of [listFileSharers].
+func readDeployed(ctx context.Context, cli *dryrun.Cli, opts Options) (deployed.Stack, error) {
+	if opts.onlyCompares && len(opts.Services) > 0 {
+		return observe.ReadPart(ctx, cli, opts.Stack, opts.Services)
+	}
+	return observe.ReadStack(ctx, cli, opts.Stack)
+}
+
+// listFileSharers returns the full names of the services whose deployed specs bear on what the named ones get from the
+// folder: those with the same build, and those with ./ mounts, which are chosen for the whole stack at once.
+func listFileSharers(stack *compose.Stack, named []string) (names []string) {
+	for _, b := range stack.Binds() {
+		names = append(names, stack.Name+"_"+b.Service)
+	}
+
+	for _, b := range stack.Builds() {
+		users := build.Users(stack, b)
+		if slices.ContainsFunc(users, func(user string) bool { return slices.Contains(named, user) }) {
+			for _, user := range users {
+				names = append(names, stack.Name+"_"+user)
+			}
+		}
+	}
+	return names
 }
 
 func submitForComparison(ctx context.Context, p Project) error {

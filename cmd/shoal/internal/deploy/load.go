@@ -16,7 +16,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -82,6 +81,11 @@ func Load(ctx context.Context, cli *dryrun.Cli, opts Options) (p Project, err er
 	}
 	if !slices.Equal(p.opts.Compose.Files, found) { // a stored COMPOSE_FILE may begin in another folder
 		awaitOrigin = startFindingOrigin(ctx, p.opts)
+	}
+
+	p.before, err = p.before.Complete(ctx, cli.Client(), listFileSharers(p.stack, p.opts.Services))
+	if err != nil {
+		return p, err
 	}
 
 	p.notes = fitPreview(p.out, p.stack, p.opts.Compose.Preview)
@@ -180,7 +184,7 @@ func readFiles(ctx context.Context, s session, opts Options) (Options, deployed.
 	}
 
 	// Errors in the files come first, since they need no swarm.
-	before, swarmErr := observe.ReadStack(ctx, s.cli, opts.Stack)
+	before, swarmErr := readDeployed(ctx, s.cli, opts)
 	opts, err := readVariables(ctx, s.cli, opts, before)
 	if err != nil {
 		return opts, before, nil, err

@@ -68,27 +68,18 @@ func (p *project) newRestartCommand() *cobra.Command {
 
 			p.operator().printWarnings(plan.Findings)
 			printNotes(p.cli.Err(), plan.Findings)
-			p.warnOfDrift(ctx, p.resolveOutlineNames(ctx, names), "", "A restart does not apply the folder. ")
+
+			var restarted []string // nil compares the whole stack
+			if len(names) > 0 {
+				for _, service := range listPlanned(plan) {
+					restarted = append(restarted, p.shorten(service))
+				}
+			}
+			p.warnOfDrift(ctx, restarted, "", "A restart does not apply the folder. ")
 			return p.operator().follow(ctx, plan)
 		})
 	cmd.Flags().Bool("no-deps", false, "Do not restart the dependents that have 'restart: true' in depends_on")
 	return cmd
-}
-
-// resolveOutlineNames replaces each container_name of the folder's files by its service's name.
-func (p *project) resolveOutlineNames(ctx context.Context, names []string) []string {
-	if len(names) == 0 {
-		return nil
-	}
-
-	outline := p.readOutline(ctx)
-	names, services := slices.Clone(names), outline.Keys("services")
-	for _, service := range services {
-		if i := slices.Index(names, outline.ContainerName(service)); i >= 0 && !slices.Contains(services, names[i]) {
-			names[i] = service
-		}
-	}
-	return names
 }
 
 func (p *project) newStopCommand() *cobra.Command {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -38,6 +39,26 @@ func Services(ctx context.Context, api client.APIClient, stack string) (map[stri
 	}
 
 	return out, nil
+}
+
+// Complete returns the stack with the specs of the services that have these full names.
+func (s Stack) Complete(ctx context.Context, api client.APIClient, names []string) (Stack, error) {
+	filters := make(client.Filters)
+	for _, name := range names {
+		if service := s.Services[name]; service.ID != "" && service.Spec.TaskTemplate.ContainerSpec == nil {
+			filters.Add("id", service.ID)
+		}
+	}
+	if len(filters) == 0 {
+		return s, nil
+	}
+
+	list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: filters, Status: true})
+	s.Services = maps.Clone(s.Services)
+	for _, service := range list.Items {
+		s.Services[service.Spec.Name] = service
+	}
+	return s, err
 }
 
 // Tasks returns the tasks that have their service's current spec, by service ID.

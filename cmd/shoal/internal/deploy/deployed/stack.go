@@ -15,6 +15,7 @@ type Stack struct {
 	Name  string
 	State shoalapi.Stack // brief
 	// Services holds the services by their full names. It is nil if they could not be read.
+	// After a partial read, most have only an ID and a name; see [Stack.Complete].
 	Services map[string]swarm.Service
 }
 

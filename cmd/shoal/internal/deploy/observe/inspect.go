@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -42,6 +43,33 @@ func ReadStack(ctx context.Context, cli command.Cli, name string) (s deployed.St
 
 	s.Services, err = deployed.Services(ctx, cli.Client(), name)
 	return s, err
+}
+
+// ReadPart is [ReadStack] without the specs of other services than those with the given names in the files. They are
+// most of what a large stack takes to download.
+func ReadPart(ctx context.Context, cli command.Cli, name string, services []string) (s deployed.Stack, err error) {
+	s.Name, s.Services = name, map[string]swarm.Service{}
+	s.State, err = deployed.Brief(ctx, cli, name)
+	if err != nil {
+		return s, err
+	}
+
+	informAdvice(ctx, name, s.State)
+
+	var wanted []string
+	for _, state := range s.State.Services {
+		if state.ID == "" { // a rollout has yet to create it
+			continue
+		}
+
+		s.Services[state.Name] = swarm.Service{ID: state.ID, Spec: swarm.ServiceSpec{Name: state.Name}}
+
+		// Any one tells the compatibility mode, even if those that are named are not deployed.
+		if len(wanted) == 0 || slices.Contains(services, strings.TrimPrefix(state.Name, name+"_")) {
+			wanted = append(wanted, state.Name)
+		}
+	}
+	return s.Complete(ctx, cli.Client(), wanted)
 }
 
 // informAdvice lets the commands that this client advises fit the stack: its protection, and what it was deployed from.
