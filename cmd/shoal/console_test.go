@@ -262,3 +262,16 @@ func TestConsoleKeepsExternalSecrets(t *testing.T) {
 	c.apply("remove-stack", &wire.Input{Target: "shop"}, "Keeping secret shop_outside")
 	c.apply("deploy", files)
 }
+
+func TestConsoleScalingKeepsTheWayBack(t *testing.T) {
+	c := newOperatorConsole(t)
+	key := wire.File{Name: "key.txt", Text: "one"}
+	c.apply("deploy", shopStack("image: 'api:1'", key))
+	c.apply("image", &wire.Input{Target: "shop_api", Image: "api:2"})
+	c.apply("scale", &wire.Input{Target: "shop_api", Replicas: new(uint64(3))})
+
+	back := c.send("actions/rollback/preview", &wire.Input{Target: "shop_api"}, `"To":"api:1@`)
+	if changes := fmt.Sprint(back.Changes); strings.Contains(strings.ToLower(changes), "replicas") {
+		t.Errorf("got the changes %s, want the three replicas to stay", changes)
+	}
+}

@@ -28,6 +28,8 @@ type UpdateOptions struct {
 	QueryRegistry    bool
 	// IfChanged leaves a service that has the spec already as it is: no job runs, and no paused update resumes.
 	IfChanged bool
+	// IsScaling keeps the rollback target if the update changes no task's template.
+	IsScaling bool
 	// FollowsTag marks an automatic image update, for which no registry or node is asked.
 	FollowsTag bool
 	// Back is set if the spec is an earlier one to which the service returns, and Culprit if a revision has failed.
@@ -80,6 +82,8 @@ func (c *Control) UpdateService(
 			return nil, err
 		}
 	}
+
+	opts.isOperation = opts.IsScaling && !rollback && old != nil && cluster.SameTemplate(&old.Spec, &spec)
 
 	var found Lookups
 	switch {

@@ -27,8 +27,8 @@ func findService(r view.Reader, in *wire.Input) (target, error) {
 	}, nil
 }
 
-// updateService reads the target's spec, edits it and writes it back. rollback is that parameter of the Engine API.
-func (c *call) updateService(ctx context.Context, rollback string, edit func(*swarm.ServiceSpec) error) error {
+// updateService reads the target's spec, edits it and writes it back. query has parameters of that route.
+func (c *call) updateService(ctx context.Context, query string, edit func(*swarm.ServiceSpec) error) error {
 	var s swarm.Service
 	if err := c.api.do(ctx, http.MethodGet, "/services/"+c.target.id, nil, &s); err != nil {
 		return err
@@ -38,7 +38,7 @@ func (c *call) updateService(ctx context.Context, rollback string, edit func(*sw
 	}
 
 	var resp swarm.ServiceUpdateResponse
-	path := fmt.Sprintf("/services/%s/update?version=%d&rollback=%s", s.ID, s.Version.Index, rollback)
+	path := fmt.Sprintf("/services/%s/update?version=%d&%s", s.ID, s.Version.Index, query)
 	err := c.api.do(ctx, http.MethodPost, path, s.Spec, &resp)
 	c.warnings = append(c.warnings, resp.Warnings...)
 	return err
@@ -49,7 +49,7 @@ func scaleService(ctx context.Context, c *call) (string, error) {
 		return "", invalidArgument("give the number of replicas for service %s", c.target.name)
 	}
 
-	err := c.updateService(ctx, "none", func(spec *swarm.ServiceSpec) error {
+	err := c.updateService(ctx, "scaling=true", func(spec *swarm.ServiceSpec) error {
 		if spec.Mode.Replicated == nil {
 			return invalidArgument("service %s cannot be scaled: its mode is not replicated", spec.Name)
 		}
@@ -77,7 +77,7 @@ func restartService(ctx context.Context, c *call) (_ string, err error) {
 }
 
 func forceUpdate(ctx context.Context, c *call) (string, error) {
-	return "Restarting " + c.target.name, c.updateService(ctx, "none", func(spec *swarm.ServiceSpec) error {
+	return "Restarting " + c.target.name, c.updateService(ctx, "", func(spec *swarm.ServiceSpec) error {
 		if cluster.IsStopped(spec) {
 			return invalidArgument("service %s has no replicas to restart: scale it instead", spec.Name)
 		}
@@ -88,7 +88,7 @@ func forceUpdate(ctx context.Context, c *call) (string, error) {
 
 func changeImage(ctx context.Context, c *call) (string, error) {
 	image := strings.TrimSpace(c.input.Image)
-	err := c.updateService(ctx, "none", func(spec *swarm.ServiceSpec) error {
+	err := c.updateService(ctx, "", func(spec *swarm.ServiceSpec) error {
 		spec.TaskTemplate.ContainerSpec.Image = image
 		if spec.Labels[view.LabelImage] != "" { // or the next deploy would take its file's image for the running one
 			spec.Labels[view.LabelImage] = image
@@ -100,7 +100,7 @@ func changeImage(ctx context.Context, c *call) (string, error) {
 
 func rollBackService(ctx context.Context, c *call) (string, error) {
 	keep := func(*swarm.ServiceSpec) error { return nil }
-	return "Rolling back " + c.target.name, c.updateService(ctx, "previous", keep)
+	return "Rolling back " + c.target.name, c.updateService(ctx, "rollback=previous", keep)
 }
 
 func runJob(ctx context.Context, c *call) (string, error) {

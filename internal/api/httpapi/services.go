@@ -123,6 +123,7 @@ func (a *api) updateService(c *call) error {
 		Rollback:         c.query.Get("rollback"),
 		QueryRegistry:    c.shouldPinImage(),
 		IfChanged:        c.Header.Get(shoalapi.HeaderIfChanged) == "true",
+		IsScaling:        c.query.Get("scaling") == "true",
 		Back:             c.causeOfReturn(),
 	}
 	switch o.Rollback {

@@ -18,7 +18,7 @@ type Request struct {
 	Culprit string
 	// Continues marks a later move of a rollout's change. To Docker's clients, all its moves are one update.
 	Continues bool
-	// IsOperation marks a stop, a start or a restart, which does not use up the service's way back.
+	// IsOperation marks a stop, a start, a restart or the console's scaling, which does not use up the service's way back.
 	IsOperation bool
 	// ChangesSpec and ChangesEndpoint say what differs from the old spec once Docker's defaults are filled in.
 	ChangesSpec, ChangesEndpoint bool
@@ -64,14 +64,14 @@ func Update(snap *store.Snapshot, s, old *cluster.Service, r Request) {
 	}
 }
 
-// keepRollbackTarget gives a service that is only stopped, started or restarted the PreviousSpec that it had.
+// keepRollbackTarget gives a service that is only stopped, started, restarted or scaled the PreviousSpec that it had.
 func keepRollbackTarget(snap *store.Snapshot, s, old *cluster.Service) {
 	s.PreviousSpec = old.PreviousSpec
 	s.WasOnlyOperated = old.WasOnlyOperated || old.PreviousSpec == nil || IsRollback(old) || !IsUnfinished(snap, old) ||
 		PhaseOf(old) == Paused
 
-	// A rollback must neither start a service that was stopped since, nor stop one that was started.
-	if s.PreviousSpec != nil && cluster.IsStopped(&s.Spec) != cluster.IsStopped(&old.Spec) {
+	// A rollback must not undo a stop, a start or a scaling that came after the change which it takes back.
+	if s.PreviousSpec != nil && s.Replicas() != old.Replicas() {
 		s.PreviousSpec = new(*s.PreviousSpec)
 		s.PreviousSpec.Mode = s.Spec.Mode
 	}
