@@ -141,12 +141,12 @@ func runRollouts(ctl *control.Control, s *store.Store) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { stacks.New(ctl).RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
-	running.Go(func() { stacks.New(ctl).RunOperations(ctx, s, killNothing, slog.New(slog.DiscardHandler)) })
+	running.Go(func() { stacks.New(ctl).RunOperations(ctx, s, toyEngines, slog.New(slog.DiscardHandler)) })
 	return func() { cancel(); running.Wait() }
 }
 
-// killNothing suits the toy nodes, whose tasks stop at once.
-func killNothing(context.Context, string, string) error { return nil }
+// toyEngines suits the toy nodes, whose tasks stop at once and create no volumes.
+var toyEngines = stacks.Engines{KillContainer: func(context.Context, string, string) error { return nil }}
 
 // runToySwarm runs planners and [runToyNodes] on a store until stop is called.
 func runToySwarm(s *store.Store, planners ...reconcile.Planner) (stop func()) {

@@ -11,7 +11,7 @@ import (
 const KindOperation Kind = "operation"
 
 // Operation holds a plan and how far it has come, so that it finishes although its client or the leader dies. The
-// leader deletes the record when all went well. One with a Failure or with DownNodes stays a while, for its client.
+// record stays a while after the end, so that the client can learn the outcome.
 type Operation struct {
 	ID string
 	swarm.Meta
@@ -50,9 +50,7 @@ const (
 	OperationStart   OperationAction = "start"
 	OperationStop    OperationAction = "stop"
 	OperationRestart OperationAction = "restart"
-	// OperationRecreate is a restart with fresh containers and with the pre_start hooks.
-	OperationRecreate OperationAction = "recreate"
-	OperationRemove   OperationAction = "remove"
+	OperationRemove  OperationAction = "remove"
 	// OperationAwait is only a step. It changes nothing, and waits for a service that was started already.
 	OperationAwait OperationAction = "await"
 )
@@ -63,12 +61,14 @@ func (a OperationAction) EndsTasks() bool { return a == OperationStop || a == Op
 // OperationStep is one change of an [Operation].
 type OperationStep struct {
 	Action OperationAction
-	// Object is "service", "secret", "config", "network", "follow" for a Git deployment, "preview" or "stack". To start
-	// a stack wakes it, and to remove a stack deletes its revisions.
+	// Object is "service", "secret", "config", "network", "volume", "follow" for a Git deployment, "preview" or "stack".
+	// To start a stack wakes it, and to remove a stack deletes its revisions.
 	Object Kind
 	// Name is the object's full name, or the source of a Git deployment.
 	Name string
+	// ID is the object's. For a volume it is that of the node with the data, and Node is that node's host name.
 	ID   string `json:",omitempty"`
+	Node string `json:",omitempty"`
 	// Replicas is the number with which a stopped service starts.
 	Replicas uint64 `json:",omitempty"`
 }
@@ -79,10 +79,10 @@ func (o *Operation) Steps() []OperationStep { return slices.Concat(o.Stages...) 
 // IsRunning reports whether the leader still works on the operation.
 func (o *Operation) IsRunning() bool { return o.EndedAt.IsZero() }
 
-// IsRemovingStack reports whether the operation removes a whole stack, and has steps left.
+// IsRemovingStack reports whether the operation removes a whole stack, and has yet to delete it or its data.
 func (o *Operation) IsRemovingStack() bool {
 	return o.IsRunning() && slices.ContainsFunc(o.Steps()[o.Made:], func(step OperationStep) bool {
-		return step.Action == OperationRemove && step.Object == KindStack
+		return step.Action == OperationRemove && (step.Object == KindStack || step.Object == KindVolume)
 	})
 }
 

@@ -95,7 +95,7 @@ func (n *localNode) reachNode(ctx context.Context, nodeID string) (http.RoundTri
 	return m.Reach(ctx, nodeID)
 }
 
-// killContainer implements [stacks.KillFunc] through the Engine API of the container's node.
+// killContainer kills a container through the Engine API of its node.
 func (n *localNode) killContainer(ctx context.Context, nodeID, containerID string) error {
 	if m := n.member.Load(); m != nil && m.copyState().NodeID == nodeID {
 		return n.engine.Kill(ctx, containerID, "KILL")

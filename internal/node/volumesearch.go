@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
+
+	"shoal.dev/shoal/internal/node/rpc"
 )
 
 // maxVolumeList limits a node's list of volumes, in bytes. A volume takes a few hundred.
@@ -48,4 +51,33 @@ func (n *localNode) listVolumesOn(ctx context.Context, nodeID string) ([]volume.
 	var list struct{ Volumes []volume.Volume }
 	err = json.NewDecoder(io.LimitReader(response.Body, maxVolumeList)).Decode(&list)
 	return list.Volumes, err
+}
+
+// removeVolumeOn deletes a volume through the Engine API of its node, unless it is gone already.
+func (n *localNode) removeVolumeOn(ctx context.Context, nodeID, name string) error {
+	if m := n.manager(); m != nil && m.NodeID() == nodeID {
+		return n.engine.RemoveVolume(ctx, name, true)
+	}
+
+	transport, err := n.reachNode(ctx, nodeID)
+	if err != nil {
+		return err
+	}
+
+	address := "http://node" + enginePrefix + "/volumes/" + url.PathEscape(name) + "?force=true"
+	request, err := http.NewRequestWithContext(ctx, http.MethodDelete, address, nil)
+	if err != nil {
+		return err
+	}
+
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+
+	if response.StatusCode != http.StatusNoContent {
+		return rpc.ReadError(response)
+	}
+	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 // PathStackOperations takes the POST of an [OperationRequest], and returns an [OperationPlan]. A GET with the query
 // operation=ID returns an [OperationProgress]. With made=N it first waits until the operation has made more than N
-// steps or has ended, for at most [MaxOperationWait].
+// steps or has ended, for at most [MaxOperationWait]. An operation is known for ten minutes after its end.
 const PathStackOperations Pattern = Prefix + "/stacks/{id}/operations"
 
 // MaxOperationWait is how long a GET of [PathStackOperations] waits at most.
@@ -16,7 +16,7 @@ const MaxOperationWait = 10 * time.Second
 
 // OperationRequest asks the leader to start, stop, restart or remove a stack or some of its services.
 type OperationRequest struct {
-	// Kind is "start", "stop", "restart", "recreate" or "remove".
+	// Kind is "start", "stop", "restart" or "remove".
 	Kind cluster.OperationAction
 	// Services has names as in the Compose file, or full names. Without any, the operation is about the whole stack.
 	Services []string `json:",omitempty"`
@@ -33,8 +33,6 @@ type OperationRequest struct {
 	OnlyDependencies bool `json:",omitempty"`
 	// SkipsDependents keeps a restart from including the services that have `restart: true` for the named ones.
 	SkipsDependents bool `json:",omitempty"`
-	// Except names services that a restart leaves out.
-	Except []string `json:",omitempty"`
 
 	// Removal is only for the kind "remove".
 	Removal Removal `json:"Removal,omitzero"`
@@ -48,13 +46,25 @@ type Removal struct {
 	// OnlyStopped, so do the services that run.
 	OnlyServices bool `json:",omitempty"`
 	OnlyStopped  bool `json:",omitempty"`
-	// DeletesVolumes means that the caller goes on to delete the stack's data, which then needs no secret.
-	DeletesVolumes bool `json:",omitempty"`
+	// DeletesVolumes also deletes the data of Declared on all nodes, which then needs no secret. It requires the admin
+	// role.
+	DeletesVolumes bool            `json:",omitempty"`
+	Declared       DeclaredObjects `json:"Declared,omitzero"`
 	// ExternalSecrets and ExternalConfigs name the objects with the stack's label that its files do not create.
 	ExternalSecrets []string `json:",omitempty"`
 	ExternalConfigs []string `json:",omitempty"`
 	// Folder is nil if the caller has no project folder.
 	Folder *FolderFacts `json:",omitempty"`
+}
+
+// DeclaredObjects has the full names of what a stack's files declare. The cluster state cannot tell: it has lost that
+// with an earlier removal, and in a deployed spec the data of a ./ mount looks like a named volume.
+type DeclaredObjects struct {
+	// Volumes leaves out the external ones. The anonymous volumes of Services count too.
+	Volumes  []string `json:",omitempty"`
+	Services []string `json:",omitempty"`
+	// Secrets go with the data even if the stack is no longer deployed.
+	Secrets []string `json:",omitempty"`
 }
 
 // FolderFacts says what a deploy from the caller's project folder could not supply again.
@@ -84,7 +94,7 @@ type OperationProgress struct {
 	HasEnded bool `json:",omitempty"`
 	// Failure says why the operation has failed. A running one has the errors that do not stop its other steps.
 	Failure string `json:",omitempty"`
-	// Made counts the steps that have been made, through all stages. It is 0 once all went well.
+	// Made counts the steps that have been made, through all stages.
 	Made int `json:",omitempty"`
 	// WaitsFor says what a running operation waits for.
 	WaitsFor string `json:",omitempty"`

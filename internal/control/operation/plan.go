@@ -37,6 +37,8 @@ type State struct {
 	EnvFiles []string
 	// Checkpoints counts the stack's checkpoints.
 	Checkpoints int
+	// Nodes has each node's volumes, if the request deletes some.
+	Nodes []NodeVolumes
 }
 
 // Revision is a revision with what has become of it.
@@ -66,6 +68,9 @@ func Plan(state State, request shoalapi.OperationRequest) (shoalapi.OperationPla
 		p.find(check.BeingRemoved, shoalapi.Remedy{}, "%s", DescribeRemoval(state.Stack))
 		return shoalapi.OperationPlan{Findings: p.findings}, nil
 	}
+	if request.Removal.DeletesVolumes && !RemovesStack(request) {
+		return shoalapi.OperationPlan{}, invalidArgument("only the removal of a whole stack deletes volumes")
+	}
 
 	stages, err := p.planStages()
 	if err == nil {
@@ -87,15 +92,14 @@ func (p *planner) planStages() ([][]cluster.OperationStep, error) {
 	switch p.request.Kind {
 	case cluster.OperationStart:
 		return p.planStart(chosen), nil
-	case cluster.OperationRestart, cluster.OperationRecreate:
+	case cluster.OperationRestart:
 		return p.planRestart(chosen), nil
 	case cluster.OperationStop:
 		return p.planStop(chosen), nil
 	case cluster.OperationRemove:
 		return p.planServiceRemoval(chosen), nil
 	}
-	return nil, invalidArgument("unknown kind of operation %q: use start, stop, restart, recreate or remove",
-		p.request.Kind)
+	return nil, invalidArgument("unknown kind of operation %q: use start, stop, restart or remove", p.request.Kind)
 }
 
 // RemovesStack reports whether a request removes a stack with its networks, secrets, configs and revisions.
@@ -115,7 +119,7 @@ func IsBeingRemoved(snap *store.Snapshot, stack string) bool {
 
 // DescribeRemoval returns why a stack for which [IsBeingRemoved] is true refuses other changes.
 func DescribeRemoval(stack string) string {
-	return "stack " + stack + " is being removed: try again when its tasks have stopped"
+	return "stack " + stack + " is being removed: try again when that is done"
 }
 
 // findServices returns the services that the request names, or else all.

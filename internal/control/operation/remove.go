@@ -36,7 +36,7 @@ func (p *planner) planServiceRemoval(chosen []*cluster.Service) [][]cluster.Oper
 	return p.orderEnd(services, cluster.OperationRemove)
 }
 
-// planStackRemoval removes all of a stack but its data, and the values which that data may need.
+// planStackRemoval removes all of a stack. Its data and the values which that may need go only on request.
 func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 	if p.Snap.Preview(p.Stack) != nil { // its own job removes it with all that it has
 		p.find(check.LostRevisions, shoalapi.Remedy{}, "The preview's volumes are deleted with it.")
@@ -44,6 +44,9 @@ func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 	}
 
 	p.checkProtection()
+	if p.request.Removal.DeletesVolumes && len(p.graph.services)+len(p.Revisions) == 0 {
+		return p.addDataRemoval(nil, p.planKeptSecretsRemoval())
+	}
 	p.findUncoveredPaths(p.graph.services)
 
 	stages := p.orderEnd(p.graph.services, cluster.OperationRemove)
@@ -63,10 +66,10 @@ func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 	if len(*last)+len(objects)+len(p.Revisions) == 0 {
 		return nil
 	}
-	*last = slices.Concat(*last, []cluster.OperationStep{newRemoval(cluster.KindStack, p.Stack, p.Stack)}, objects)
+	*last = append(*last, newRemoval(cluster.KindStack, p.Stack, p.Stack))
 
 	p.describeRemains()
-	return stages
+	return p.addDataRemoval(stages, objects)
 }
 
 func newRemoval(kind cluster.Kind, name, id string) cluster.OperationStep {

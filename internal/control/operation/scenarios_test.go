@@ -1,6 +1,7 @@
 package operation_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -43,6 +45,9 @@ type scene struct {
 	out     strings.Builder
 	// begun has the IDs of the operations.
 	begun []string
+	// volumes has the names of the volumes on each node. No node can delete the one that is busy.
+	volumes map[string][]string
+	busy    string
 }
 
 // registries knows every image, and none of them declares a volume.
@@ -54,7 +59,29 @@ func (registries) DeclaredVolumes(context.Context, string, *registry.AuthConfig)
 
 func newScene(t *testing.T) *scene {
 	c, workers := controltest.NewWorkers(t, registries{})
-	return &scene{Workers: workers, control: c, stacks: stacks.New(c)}
+	s := &scene{Workers: workers, control: c, stacks: stacks.New(c), volumes: map[string][]string{}}
+
+	m, err := c.ActiveManager()
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.ListVolumes = s.listVolumes
+	return s
+}
+
+func (s *scene) listVolumes(_ context.Context, nodeID string) (all []volume.Volume, _ error) {
+	for _, name := range s.volumes[nodeID] {
+		all = append(all, volume.Volume{Name: name, Labels: map[string]string{cluster.LabelStack: "s"}})
+	}
+	return all, nil
+}
+
+func (s *scene) removeVolume(_ context.Context, nodeID, name string) error {
+	if name == s.busy {
+		return errors.New("volume is in use")
+	}
+	s.volumes[nodeID] = slices.DeleteFunc(s.volumes[nodeID], func(other string) bool { return other == name })
+	return nil
 }
 
 func (s *scene) run(script string) string {
@@ -87,8 +114,23 @@ func (s *scene) do(line string) error {
 		return err
 	case "stall":
 		s.Stalls = func(t *cluster.Task) bool { return t.ServiceName == "s_"+rest }
+	case "fill":
+		for n := range store.List[*cluster.Node](s.Store.Snapshot()) {
+			s.volumes[n.ID] = strings.Fields(rest)
+		}
+	case "busy":
+		s.busy = rest
+	case "down":
+		stack, err := s.stacks.Stack(ctx, "s", true)
+		if err != nil {
+			return err
+		}
+		for _, service := range stack.Services {
+			fmt.Fprintln(&s.out, service.Name, service.IsDown)
+		}
 	case "lead":
-		s.lead()
+		length, _ := time.ParseDuration(rest) // it is optional
+		s.lead(cmp.Or(length, shortTerm))
 		s.printState()
 	case "settle":
 		s.settle()
@@ -150,6 +192,7 @@ func newSpec(words []string) (spec swarm.ServiceSpec) {
 			spec.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 		case "volume":
 			container.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "s_data", Target: "/data"}}
+			container.Mounts[0].VolumeOptions = &mount.VolumeOptions{Labels: map[string]string{cluster.LabelStack: "s"}}
 		case "secret":
 			file := &swarm.SecretReferenceFileTarget{Name: "key", UID: "0", GID: "0"}
 			container.Secrets = []*swarm.SecretReference{{SecretName: "s_key", File: file}}
@@ -172,6 +215,11 @@ func (s *scene) operate(ctx context.Context, words []string, onlyPlans bool) err
 			r.Removal.Folder = &shoalapi.FolderFacts{MissingSecrets: []string{"s_key"}}
 		case "--kill-after-1m":
 			r.KillAfter = new(time.Minute)
+		case "--volumes":
+			r.Removal.DeletesVolumes = true
+			r.Removal.Declared = shoalapi.DeclaredObjects{Volumes: []string{"s_data"}, Secrets: []string{"s_key"}}
+		case "--as-operator":
+			ctx = roles.WithPerson(ctx, roles.Person{Name: "anna", Grants: []cluster.Grant{"operator:s"}})
 		case "--as-viewer":
 			ctx = roles.WithPerson(ctx, roles.Person{Name: "vera", Grants: []cluster.Grant{"viewer:s"}})
 		default:
@@ -194,7 +242,8 @@ func (s *scene) operate(ctx context.Context, words []string, onlyPlans bool) err
 	for i, stage := range plan.Stages {
 		var steps []string
 		for _, step := range stage {
-			steps = append(steps, strings.TrimSuffix(fmt.Sprint(step.Action, " ", step.Name, " x", step.Replicas), " x0"))
+			name := strings.TrimSuffix(step.Name+" on "+step.Node, " on ")
+			steps = append(steps, strings.TrimSuffix(fmt.Sprint(step.Action, " ", name, " x", step.Replicas), " x0"))
 		}
 		fmt.Fprintf(&s.out, "stage %d: %s\n", i+1, strings.Join(steps, ", "))
 	}
@@ -207,16 +256,18 @@ func (s *scene) operate(ctx context.Context, words []string, onlyPlans bool) err
 	return nil
 }
 
+const shortTerm = 3 * time.Second
+
 // lead runs the leader's jobs for one term, without the planners and the nodes.
-func (s *scene) lead() {
+func (s *scene) lead(length time.Duration) {
 	log := slog.New(slog.NewTextHandler(s.Output(), nil))
-	term, cancel := context.WithTimeout(s.Context(), 3*time.Second)
+	term, cancel := context.WithTimeout(s.Context(), shortTerm)
 	defer cancel()
 	s.stacks.RunRollouts(term, s.Store, log)
 
-	term, cancel = context.WithTimeout(s.Context(), 3*time.Second)
+	term, cancel = context.WithTimeout(s.Context(), length)
 	defer cancel()
-	s.stacks.RunOperations(term, s.Store, nil, log)
+	s.stacks.RunOperations(term, s.Store, stacks.Engines{RemoveVolume: s.removeVolume}, log)
 }
 
 // settle lets time go by until nothing changes. Each round has a new leader.
@@ -224,7 +275,7 @@ func (s *scene) settle() {
 	for quietRounds := 0; quietRounds < 2; quietRounds++ {
 		before := s.Store.Index()
 		s.Settle()
-		s.lead()
+		s.lead(shortTerm)
 		if s.Store.Index() != before {
 			quietRounds = -1
 		}
@@ -242,6 +293,11 @@ func (s *scene) printState() {
 	for secret := range store.List[*cluster.Secret](snap) {
 		states = append(states, "secret "+secret.Spec.Name)
 	}
+	for node, names := range s.volumes {
+		for _, name := range names {
+			states = append(states, "volume "+node+":"+name)
+		}
+	}
 	slices.Sort(states)
 	fmt.Fprintf(&s.out, "stack: [%s]\n", strings.Join(states, ", "))
 
@@ -249,7 +305,7 @@ func (s *scene) printState() {
 		progress, err := s.stacks.AwaitOperation(s.Context(), "s", id, -1)
 		switch {
 		case err != nil:
-			s.Fatal(err)
+			fmt.Fprintf(&s.out, "operation %d: %v\n", i+1, strings.ReplaceAll(err.Error(), id, "ID"))
 		case !progress.HasEnded:
 			fmt.Fprintf(&s.out, "operation %d: waits after %d steps\n", i+1, progress.Made)
 		case progress.Failure != "":

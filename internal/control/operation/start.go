@@ -44,24 +44,19 @@ func (p *planner) planStart(chosen []*cluster.Service) [][]cluster.OperationStep
 // planRestart replaces the tasks of each service by its update policy, and starts the stopped services.
 func (p *planner) planRestart(chosen []*cluster.Service) [][]cluster.OperationStep {
 	restarting := newServiceSet(p.keepLasting(chosen))
-	if p.request.Kind == cluster.OperationRestart && len(p.request.Services) > 0 && !p.request.SkipsDependents {
+	if len(p.request.Services) > 0 && !p.request.SkipsDependents {
 		p.graph.addRestartedDependents(restarting)
-	}
-	for _, name := range p.request.Except {
-		if s := p.graph.find(name); s != nil {
-			delete(restarting, s.ID)
-		}
 	}
 
 	services := p.dropFailedMigrations(p.graph.list(restarting))
 	return p.orderStart(services, func(s *cluster.Service) cluster.OperationAction {
 		isStartFirst := cluster.UpdateOrderOf(&s.Spec) == swarm.UpdateOrderStartFirst
-		if p.request.Kind == cluster.OperationRestart && isStartFirst && cluster.KeepsFiles(&s.Spec) {
+		if isStartFirst && cluster.KeepsFiles(&s.Spec) {
 			p.find(check.FreshFiles, shoalapi.Remedy{Text: "Stopping and starting the service keeps such files."},
 				"%s restarts without downtime, so its new containers lack the files that the old ones wrote outside "+
 					"volumes.", p.shorten(s))
 		}
-		return p.request.Kind
+		return cluster.OperationRestart
 	})
 }
 

@@ -21,6 +21,8 @@ import (
 type Turn struct {
 	// Steps are due now.
 	Steps []cluster.OperationStep
+	// Deletion is the volume that its node must delete now.
+	Deletion *cluster.OperationStep
 	// WaitsFor says what comes first, and ChangesAt is when that may change although no record does.
 	WaitsFor  string
 	ChangesAt time.Time
@@ -35,7 +37,7 @@ type Turn struct {
 func Look(snap *store.Snapshot, op *cluster.Operation, now time.Time) Turn {
 	made, next, isStageBegun := splitSteps(op)
 	if isStageBegun {
-		return Turn{Steps: next}
+		return Turn{}.goOn(next)
 	}
 
 	var t Turn
@@ -49,7 +51,7 @@ func Look(snap *store.Snapshot, op *cluster.Operation, now time.Time) Turn {
 	deadline := op.MovedAt.Add(op.Timeout)
 	switch {
 	case t.Failure == "" && t.WaitsFor == "":
-		t.Steps = next
+		t = t.goOn(next)
 	case t.Failure == "" && now.Before(deadline):
 		t.ChangesAt = order.Earliest(t.ChangesAt, deadline)
 	default:
@@ -59,6 +61,16 @@ func Look(snap *store.Snapshot, op *cluster.Operation, now time.Time) Turn {
 		if services := listServices(snap, next); len(services) > 0 {
 			t.Failure += "\nShoal did not go on to " + strings.Join(state.shortenAll(services), ", ")
 		}
+	}
+	return t
+}
+
+// goOn returns the turn with the steps that are due. Only its node can delete a volume, so the operation waits for that.
+func (t Turn) goOn(next []cluster.OperationStep) Turn {
+	if len(next) > 0 && next[0].Object == cluster.KindVolume {
+		t.Deletion, t.WaitsFor = &next[0], "volume "+next[0].Name+" is being deleted on "+next[0].Node
+	} else {
+		t.Steps = next
 	}
 	return t
 }

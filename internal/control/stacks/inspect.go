@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/operation"
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
@@ -100,6 +101,11 @@ func InspectStack(
 		out.Timeline = history.Timeline()
 	}
 
+	var unstarted []string
+	for _, op := range operation.ListCurrent(snap, name) {
+		unstarted = append(unstarted, operation.ListUnstarted(snap, op)...)
+	}
+
 	signals := GatherSignals(snap, measured.Requests, now)
 	for _, s := range snap.StackServices(name) {
 		progress, assessed := view.Verdict(s.Spec.Name), status.Assess(snap, s, now, signals, status.ForPeople)
@@ -115,7 +121,7 @@ func InspectStack(
 			State:    string(progress.State),
 			Reason:   progress.Reason,
 			Findings: diagnose(snap, stack, s, now),
-			IsDown:   assessed.LacksServer(),
+			IsDown:   assessed.LacksServer() || slices.Contains(unstarted, s.ID),
 			Outage:   view.Outage(s.Spec.Name),
 			Revision: findRevisionOf(snap, s, outcomes, revisions),
 			Ports:    s.Endpoint.Ports,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
@@ -66,15 +67,26 @@ func (c *Controller) writeOperation(
 	stack string,
 	r shoalapi.OperationRequest,
 ) (*shoalapi.OperationPlan, error) {
-	m, _, err := c.readSnapshot(ctx)
+	m, snap, err := c.readSnapshot(ctx)
 	if err != nil {
 		return nil, err
+	}
+
+	var nodes []operation.NodeVolumes
+	if r.Removal.DeletesVolumes && snap.Preview(stack) == nil { // a preview's own job deletes its volumes
+		if !actsAsAdmin(ctx) {
+			return nil, errdefs.ErrPermissionDenied.WithMessage(
+				"deleting volumes requires the admin role: leave out --volumes, or ask an admin")
+		}
+		nodes = askForVolumes(ctx, m, snap, externalSearchTimeout, func(v volume.Volume) bool {
+			return v.Labels[cluster.LabelStack] != stack
+		})
 	}
 
 	var plan *shoalapi.OperationPlan
 	id := once.RecordID(ctx)
 	err = c.inOneGroup(ctx, func(ctx context.Context, d draft) (err error) {
-		plan, err = d.operate(ctx, id, stack, r)
+		plan, err = d.operate(ctx, id, stack, r, nodes)
 		return err
 	})
 	if err != nil || plan != nil {
@@ -82,10 +94,11 @@ func (c *Controller) writeOperation(
 	}
 
 	// An earlier attempt of this request was applied, and its leader was lost before it answered.
-	op, _ := store.Get[*cluster.Operation](m.Store.Snapshot(), id)
-	plan = &shoalapi.OperationPlan{ID: id, Progress: describeProgress(op)}
-	plan.Stages = cmp.Or(op, &cluster.Operation{}).Stages
-	return plan, nil
+	op, exists := store.Get[*cluster.Operation](m.Store.Snapshot(), id)
+	if !exists {
+		return nil, notFound("operation", id)
+	}
+	return &shoalapi.OperationPlan{ID: id, Stages: op.Stages, Progress: describeProgress(op)}, nil
 }
 
 // operate writes an operation with its first steps. In a dry run, it makes all steps at once instead.
@@ -93,9 +106,12 @@ func (d draft) operate(
 	ctx context.Context,
 	id, stack string,
 	r shoalapi.OperationRequest,
+	nodes []operation.NodeVolumes,
 ) (*shoalapi.OperationPlan, error) {
 	before, now := d.snapshot(), d.m.Store.Now()
-	plan, err := operation.Plan(describeForOperation(ctx, before, stack, now), r)
+	state := describeForOperation(ctx, before, stack, now)
+	state.Nodes = nodes
+	plan, err := operation.Plan(state, r)
 	if err != nil {
 		return nil, err
 	}
@@ -131,7 +147,7 @@ func (d draft) operate(
 
 	plan.Findings = append(plan.Findings, found...)
 	if d.m.IsFork() {
-		plan.Progress = shoalapi.OperationProgress{HasEnded: true, Failure: strings.Join(failures, "\n")}
+		plan.Progress = shoalapi.OperationProgress{HasEnded: true, Made: len(op.Steps()), Failure: strings.Join(failures, "\n")}
 		return &plan, nil
 	}
 
@@ -221,6 +237,9 @@ func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoa
 		Name:   op.Stack,
 		Stack:  op.Stack,
 	}
+	if r.Removal.DeletesVolumes {
+		entry.Detail = "with its volumes"
+	}
 	if len(r.Services) > 0 || r.Removal.OnlyServices {
 		entry.Detail = strings.Join(services, ", ")
 	}
@@ -236,11 +255,8 @@ func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoa
 }
 
 func describeOperation(action cluster.OperationAction) string {
-	switch action {
-	case cluster.OperationRemove:
+	if action == cluster.OperationRemove {
 		return "removal"
-	case cluster.OperationRecreate:
-		return "restart"
 	}
 	return string(action)
 }
@@ -313,7 +329,7 @@ func (d draft) settleOperations(sub *submission) error {
 }
 
 // AwaitOperation returns how far an operation has come, once it has made more steps than given or has ended. It waits
-// at most for [shoalapi.MaxOperationWait]. An operation without a record has succeeded.
+// at most for [shoalapi.MaxOperationWait].
 func (c *Controller) AwaitOperation(ctx context.Context, stack, id string, made int) (*shoalapi.OperationProgress, error) {
 	m, err := c.control.ActiveManager()
 	if err != nil {
@@ -335,9 +351,9 @@ func (c *Controller) AwaitOperation(ctx context.Context, stack, id string, made 
 		snap := m.Store.Snapshot()
 		op, exists := store.Get[*cluster.Operation](snap, id)
 		switch {
-		case exists && op.Stack != stack:
+		case !exists || op.Stack != stack:
 			return nil, notFound("operation", id)
-		case !exists || !op.IsRunning():
+		case !op.IsRunning():
 			return new(describeProgress(op)), nil
 		case op.Made > made || m.Store.WaitIndex(ctx, snap.Index()+1) != nil:
 			progress := describeProgress(op)
@@ -347,12 +363,7 @@ func (c *Controller) AwaitOperation(ctx context.Context, stack, id string, made 
 	}
 }
 
-// describeProgress returns how far an operation has come. op is nil if it has succeeded.
 func describeProgress(op *cluster.Operation) shoalapi.OperationProgress {
-	if op == nil {
-		return shoalapi.OperationProgress{HasEnded: true}
-	}
-
 	return shoalapi.OperationProgress{
 		HasEnded:  !op.IsRunning(),
 		Failure:   strings.TrimSpace(strings.Join(op.Errors, "\n") + "\n" + op.Failure),

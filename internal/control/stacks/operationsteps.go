@@ -125,10 +125,10 @@ func (d draft) advanceOperation(ctx context.Context, id string) error {
 	op := stored.Clone().(*cluster.Operation)
 	ctx = d.actAs(ctx, op.Author)
 	turn := operation.Look(d.snapshot(), op, d.m.Store.Now())
-	switch asRollout := (&cluster.Rollout{Author: op.Author, BaseIndex: op.BaseIndex, StartedAt: op.CreatedAt}); {
+	switch refused := checkAuthor(d.snapshot(), op); {
 	case len(turn.Steps) == 0:
-	case op.Made > 0 && hasLostRole(d.snapshot(), asRollout, op.Stack):
-		turn.Failure = "the token or role with which " + op.Author.Name + " began it was revoked"
+	case op.Made > 0 && refused != nil:
+		turn.Failure = refused.Error()
 	default:
 		if err := d.makeSteps(ctx, op, fitIntoGroup(d.snapshot(), turn.Steps)); err != nil {
 			turn.Failure = err.Error()
@@ -147,6 +147,14 @@ func (d draft) advanceOperation(ctx context.Context, id string) error {
 	return ctx.Err() // or the end of a term would pass for a refusal
 }
 
+// checkAuthor returns an error if an operation's author has lost the role for it.
+func checkAuthor(snap *store.Snapshot, op *cluster.Operation) error {
+	if hasLostRole(snap, &cluster.Rollout{Author: op.Author, BaseIndex: op.BaseIndex, StartedAt: op.CreatedAt}, op.Stack) {
+		return errors.New("the token or role with which " + op.Author.Name + " began it was revoked")
+	}
+	return nil
+}
+
 // fitIntoGroup returns the first steps whose specs fit into a log entry. A removal writes no spec.
 func fitIntoGroup(snap *store.Snapshot, steps []cluster.OperationStep) []cluster.OperationStep {
 	room := maxGroupSpecs
@@ -163,18 +171,11 @@ func fitIntoGroup(snap *store.Snapshot, steps []cluster.OperationStep) []cluster
 	return steps
 }
 
-// endOperation deletes an operation's record, unless its client has more to learn from it than that all went well.
+// endOperation records an operation's outcome.
 func (d draft) endOperation(op *cluster.Operation, last operation.Turn) {
 	op.EndedAt, op.DownNodes = d.m.Store.Now(), last.DownNodes
 	op.Failure = asOutcomeText(d.snapshot(), op.Stack, last.Failure)
-
-	d.put(func(tx *store.Tx) {
-		if op.Failure == "" && len(op.Errors)+len(op.DownNodes) == 0 {
-			tx.Write(store.Delete(op))
-		} else {
-			tx.Write(store.PutSpec(op))
-		}
-	})
+	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(op)) })
 }
 
 // makeSteps makes an operation's next steps, each with the checks of a single request, and counts them. As in Docker, a
@@ -236,7 +237,7 @@ func (d draft) removeAsPlanned(ctx context.Context, ids []string) error {
 func (d draft) makeStep(ctx context.Context, stack string, step cluster.OperationStep) error {
 	requests := New(d.Control)
 	switch {
-	case step.Action == cluster.OperationAwait:
+	case step.Action == cluster.OperationAwait, step.Object == cluster.KindVolume: // a rehearsal asks no node
 		return nil
 	case step.Object == cluster.KindStack && step.Action == cluster.OperationStart:
 		d.put(func(tx *store.Tx) {
@@ -278,8 +279,6 @@ func (d draft) operateService(ctx context.Context, step cluster.OperationStep) e
 	switch {
 	case step.Action == cluster.OperationStop:
 		spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64(0))}
-	case step.Action == cluster.OperationRecreate:
-		spec.TaskTemplate.ForceUpdate++
 	case step.Replicas == 0: // a restart, or the start of a service that has exited
 		cluster.RequestRestart(&spec.TaskTemplate)
 	case cluster.IsStopped(spec):

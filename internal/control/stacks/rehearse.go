@@ -233,6 +233,9 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 		c.Spec.TaskTemplate.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
 		planRepeat(snap, c, old, sub.RunsJobs)
 		sub.repeatMigrations(c)
+		if sub.recreates(snap, old) && !cluster.IsStopped(c.Spec) {
+			c.Spec.TaskTemplate.ForceUpdate++
+		}
 
 		// A service that a failed revision has not reached may have that revision's files all the same.
 		isRollback := sub.cause == transition.StackRollback
@@ -266,6 +269,17 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 		len(cluster.HooksOf(&s.Spec.TaskTemplate, cluster.LabelPreStart)) > 0
 	r.Changes = append(r.Changes, c)
 	return nil
+}
+
+// recreates reports whether the user wants new containers for a service, even if its spec stays.
+func (s *submission) recreates(snap *store.Snapshot, service *cluster.Service) bool {
+	switch {
+	case !s.Recreates, cluster.IsJob(&service.Spec), cluster.Scheduled(&service.Spec):
+		return false
+	case len(s.RecreatesOnly) > 0:
+		return slices.Contains(s.RecreatesOnly, service.Spec.Name)
+	}
+	return service.SpecInForce() == nil || !hasFinishedItsWork(snap, service)
 }
 
 // planRepeat makes a deploy try again what has failed in a service, even if its spec stays.

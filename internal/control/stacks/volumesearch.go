@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/check"
+	"shoal.dev/shoal/internal/control/operation"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
@@ -46,14 +47,7 @@ type volumeSearch struct {
 	// configured holds the volumes that have driver options.
 	configured map[string]mount.Driver
 
-	nodes []nodeVolumes
-}
-
-// nodeVolumes is a node's answer in a [volumeSearch].
-type nodeVolumes struct {
-	*cluster.Node
-	hasAnswered bool
-	volumes     []volume.Volume
+	nodes []operation.NodeVolumes
 }
 
 // searchVolumes asks the nodes for the volumes that are new to the stack. It asks none if there are no such volumes.
@@ -71,31 +65,44 @@ func (s *submission) searchVolumes(ctx context.Context, m *control.Manager, snap
 	if len(search.external) > 0 {
 		timeout = externalSearchTimeout
 	}
+	search.nodes = askForVolumes(ctx, m, snap, timeout, search.ignores)
+	return search
+}
+
+// askForVolumes returns the volumes that are not ignored, for each node in the order of the host names.
+func askForVolumes(
+	ctx context.Context,
+	m *control.Manager,
+	snap *store.Snapshot,
+	timeout time.Duration,
+	ignores func(volume.Volume) bool,
+) []operation.NodeVolumes {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	nodes := slices.SortedFunc(store.List[*cluster.Node](snap), func(a, b *cluster.Node) int {
 		return strings.Compare(a.Description.Hostname, b.Description.Hostname)
 	})
-	search.nodes = make([]nodeVolumes, len(nodes))
+	answers := make([]operation.NodeVolumes, len(nodes))
 
 	var asking errgroup.Group
 	asking.SetLimit(maxVolumeSearches)
 	for i, n := range nodes {
-		answer := &search.nodes[i]
+		answer := &answers[i]
 		answer.Node = n
-		if n.Status.State != swarm.NodeStateReady {
+		if n.Status.State != swarm.NodeStateReady || m.ListVolumes == nil {
 			continue
 		}
 
 		asking.Go(func() error {
 			all, err := m.ListVolumes(ctx, n.ID)
-			answer.hasAnswered, answer.volumes = err == nil, slices.DeleteFunc(all, search.ignores)
+			answer.HasAnswered, answer.Volumes = err == nil, slices.DeleteFunc(all, ignores)
+			slices.SortFunc(answer.Volumes, func(a, b volume.Volume) int { return strings.Compare(a.Name, b.Name) })
 			return nil
 		})
 	}
 	_ = asking.Wait() // a node that fails has not answered
-	return search
+	return answers
 }
 
 // listNewVolumes returns a search without answers. It leaves out what the stack mounts already, so that an unchanged
@@ -164,18 +171,18 @@ func (search volumeSearch) ignores(v volume.Volume) bool {
 }
 
 // listSilent returns the nodes that have not answered.
-func (search volumeSearch) listSilent() []nodeVolumes {
-	return slices.DeleteFunc(slices.Clone(search.nodes), func(n nodeVolumes) bool { return n.hasAnswered })
+func (search volumeSearch) listSilent() []operation.NodeVolumes {
+	return slices.DeleteFunc(slices.Clone(search.nodes), func(n operation.NodeVolumes) bool { return n.HasAnswered })
 }
 
 // findHolders returns the nodes that have a volume which matches.
-func (search volumeSearch) findHolders(matches func(volume.Volume) bool) []nodeVolumes {
-	return slices.DeleteFunc(slices.Clone(search.nodes), func(n nodeVolumes) bool {
-		return !slices.ContainsFunc(n.volumes, matches)
+func (search volumeSearch) findHolders(matches func(volume.Volume) bool) []operation.NodeVolumes {
+	return slices.DeleteFunc(slices.Clone(search.nodes), func(n operation.NodeVolumes) bool {
+		return !slices.ContainsFunc(n.Volumes, matches)
 	})
 }
 
-func listNodeNames(nodes []nodeVolumes) string {
+func listNodeNames(nodes []operation.NodeVolumes) string {
 	var names []string
 	for _, n := range nodes {
 		names = append(names, n.Description.Hostname)
@@ -280,7 +287,7 @@ func (s *submission) planExternalVolume(name string) string {
 }
 
 // mayStartWithout reports whether a service that mounts a volume could get a node that is not among its holders.
-func (s *submission) mayStartWithout(name string, holders []nodeVolumes) bool {
+func (s *submission) mayStartWithout(name string, holders []operation.NodeVolumes) bool {
 	for _, submitted := range s.Services {
 		if !slices.Contains(listVolumeSources([]swarm.ServiceSpec{submitted.Spec}), name) {
 			continue
@@ -288,7 +295,7 @@ func (s *submission) mayStartWithout(name string, holders []nodeVolumes) bool {
 
 		service := &cluster.Service{Service: swarm.Service{Spec: submitted.Spec}}
 		for _, n := range s.volumes.nodes {
-			hasVolume := slices.ContainsFunc(holders, func(holder nodeVolumes) bool { return holder.ID == n.ID })
+			hasVolume := slices.ContainsFunc(holders, func(holder operation.NodeVolumes) bool { return holder.ID == n.ID })
 			if !hasVolume && n.Spec.Availability != swarm.NodeAvailabilityDrain && homes.Suits(n.Node, service) {
 				return true
 			}
@@ -325,7 +332,7 @@ func (s *submission) planImportedVolume(name string) string {
 // reportOldOptions names the nodes that have one of the stack's new volumes with other options, as after `stack rm`.
 func (s *submission) reportOldOptions() {
 	for _, n := range s.volumes.nodes {
-		for _, v := range n.volumes {
+		for _, v := range n.Volumes {
 			wanted, isConfigured := s.volumes.configured[v.Name]
 			changes := control.DescribeDriverChanges(mount.Driver{Name: v.Driver, Options: v.Options}, wanted)
 			if isConfigured && changes != "" {

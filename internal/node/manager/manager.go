@@ -130,8 +130,8 @@ type Config struct {
 	CheckNetworkName func(name string) error
 	// ListVolumes is as in [control.Manager].
 	ListVolumes func(ctx context.Context, nodeID string) ([]volume.Volume, error)
-	// KillContainer kills a container on any node.
-	KillContainer stacks.KillFunc
+	// Engines reaches the container engine of any node.
+	Engines stacks.Engines
 	// Floating holds the swarm's floating addresses. It may be nil.
 	Floating floating.Host
 	// InspectDisk returns the state of the node's disk. It may be nil.

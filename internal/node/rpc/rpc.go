@@ -139,14 +139,14 @@ func PostStream(ctx context.Context, c *http.Client, path string, in any) (io.Re
 
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
-		return nil, readError(resp)
+		return nil, ReadError(resp)
 	}
 
 	return resp.Body, nil
 }
 
-// readError returns the error that [Respond] has sent.
-func readError(resp *http.Response) error {
+// ReadError returns the error that [Respond] has sent.
+func ReadError(resp *http.Response) error {
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
 	if err != nil {
 		return err

@@ -61,7 +61,7 @@ func Watch(ctx context.Context, cli *dryrun.Cli, opts Options, waits bool) error
 			return context.Cause(ctx)
 		}
 
-		last = stampInputs(list())
+		last, opts.Recreates = stampInputs(list()), false // that was asked for once
 		p.out.Printf("\n%s has changed.", daemon.Printable(source.ShortPath(path)))
 	}
 }

@@ -85,6 +85,8 @@ type Options struct {
 	Prune, RemovesOrphans bool
 	// RunsJobs runs unchanged jobs again. RunsJobsInSwarmMode does so only for a stack in that mode.
 	RunsJobs, RunsJobsInSwarmMode bool
+	// Recreates gives new containers also to those of Services, or else of all, that have not changed.
+	Recreates bool
 
 	// Allow names the guards for data that only warn. With WarnsInSwarmMode, all do in that mode.
 	Allow            []string

@@ -46,6 +46,7 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 		OnlyRepeats:   why == forRepeat,
 		IsForCommand:  p.opts.IsForCommand,
 		RunsJobs:      p.opts.RunsJobs,
+		Recreates:     p.opts.Recreates,
 		TakesRejected: p.opts.Resolve == ResolveAlways,
 		Allow:         slices.DeleteFunc(slices.Clone(c.allow), isOwnGuard),
 		OnlyWarns:     p.opts.WarnsInSwarmMode && !p.opts.Compose.IsComposeMode,
@@ -66,6 +67,12 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 	}
 	if !p.cli.InDryRun() {
 		sub.PlannedOn = new(deployed.Latest(p.before.State).Number)
+	}
+
+	if sub.Recreates {
+		for _, name := range p.opts.Services {
+			sub.RecreatesOnly = append(sub.RecreatesOnly, p.stack.Name+"_"+name)
+		}
 	}
 
 	p.addVariables(&sub)

@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
@@ -60,7 +59,7 @@ func (p *project) newUpCommand(deploy *cobra.Command) *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolP("detach", "d", false, "Exit once the services are up")
 	flags.Bool("wait", false, "The same as --detach")
-	flags.Bool("force-recreate", false, "Also give new containers to the services that have not changed")
+	deploy.Flags().Bool("force-recreate", false, "Also give new containers to the services that have not changed")
 	flags.Bool("no-color", false, "Do not color service names in the logs")
 	flags.Bool("no-log-prefix", false, "Do not print service names in the logs")
 	flags.Bool("timestamps", false, "Show timestamps in the logs")
@@ -90,35 +89,25 @@ func (p *project) newUpCommand(deploy *cobra.Command) *cobra.Command {
 }
 
 func (p *project) runUp(cmd *cobra.Command, names []string, deploy func() error) error {
-	ctx, flags := cmd.Context(), cmd.Flags()
-	follows, recreates := !isSet(flags, "detach") && !isSet(flags, "wait"), isSet(flags, "force-recreate")
-	if (follows || recreates) && slices.Contains(filesOf(flags), "-") && !flags.Changed("project-name") {
+	flags := cmd.Flags()
+	follows := !isSet(flags, "detach") && !isSet(flags, "wait")
+	if follows && slices.Contains(filesOf(flags), "-") && !flags.Changed("project-name") {
 		return errors.New("name the stack with -p, since a file from standard input can be read only once")
 	}
-
-	// Nothing is left of a rehearsal to recreate or follow.
-	hasLaterSteps := (follows || recreates) && !isSet(flags, "rehearse")
-	if !hasLaterSteps {
+	if !follows || isSet(flags, "rehearse") { // nothing is left of a rehearsal to follow
 		return deploy()
 	}
 
-	err := p.find()
-	if err != nil {
+	if err := p.find(); err != nil {
 		return err
 	}
 	if preview, _ := flags.GetString("preview"); preview != "" {
 		p.name = cluster.PreviewStack(p.name, preview)
 	}
 
-	if recreates {
-		err = p.recreate(ctx, names, deploy)
-	} else {
-		err = deploy()
-	}
-	if err != nil || !follows {
+	if err := deploy(); err != nil {
 		return err
 	}
-
 	return p.followLogs(cmd, names)
 }
 
@@ -147,31 +136,6 @@ func (p *project) followLogs(cmd *cobra.Command, names []string) error {
 		return nil
 	}
 	return err
-}
-
-// recreate deploys, and then forces an update of the services whose tasks that has not replaced.
-func (p *project) recreate(ctx context.Context, names []string, deploy func() error) error {
-	before, err := deployed.Services(ctx, p.cli.Client(), p.name)
-	if err != nil {
-		return err
-	}
-	if err := deploy(); err != nil {
-		return err
-	}
-
-	after, err := deployed.Services(ctx, p.cli.Client(), p.name)
-	if err != nil {
-		return err
-	}
-
-	r := p.newRequest(cluster.OperationRecreate, names)
-	for name, s := range after {
-		old, existed := before[name]
-		if !existed || cluster.IsStopped(&s.Spec) || !cluster.SameTemplate(&old.Spec, &s.Spec) {
-			r.Except = append(r.Except, name)
-		}
-	}
-	return p.operator().run(ctx, r)
 }
 
 func (p *project) newLogsCommand() *cobra.Command {

@@ -3,24 +3,17 @@ package stack
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/check"
@@ -85,44 +78,33 @@ func (p *project) runDown(cmd *cobra.Command) error {
 		return err
 	}
 
-	var plan shoalapi.OperationPlan
-	if exists {
-		plan, err = p.operator().planRemoval(ctx, r)
-		if err != nil {
-			return err
-		}
+	// A preview goes with all its volumes, so its removal needs no files.
+	var filesErr error
+	if r.Removal.DeletesVolumes {
+		r.Removal.Declared, filesErr = p.listOwnObjects(ctx)
 	}
 
-	var doomed []volume.OnNode
-	var kept []swarm.Secret
-	if r.Removal.DeletesVolumes && !removesPreview(plan) {
-		doomed, err = p.chooseVolumes(ctx)
-		if err == nil && !exists { // otherwise they go with the stack
-			kept, err = p.listKeptSecrets(ctx)
-		}
-		if err != nil {
-			return fmt.Errorf("%w\nNothing was removed", err)
-		}
+	var plan shoalapi.OperationPlan
+	if exists || r.Removal.DeletesVolumes {
+		plan, err = p.operator().planRemoval(ctx, r)
 	}
-	if !exists && len(doomed)+len(kept) == 0 {
+	switch {
+	case err != nil:
+		return err
+	case filesErr != nil && !removesPreview(plan):
+		return fmt.Errorf("%w\nNothing was removed", filesErr)
+	case len(plan.Stages) == 0:
+		printNotes(p.cli.Out(), plan.Findings)
 		fmt.Fprintf(p.cli.Err(), "Stack %s is not deployed.\n", p.name)
 		return nil
 	}
 
 	if !isSet(cmd.Flags(), "yes") {
-		if err := confirm(ctx, p.cli, describeKeptSecrets(kept)+wordRemoval(plan, p.name, doomed), "--yes"); err != nil {
+		if err := confirm(ctx, p.cli, wordRemoval(plan, p.name), "--yes"); err != nil {
 			return err
 		}
 	}
-	if exists {
-		if err := p.operator().remove(ctx, r, true); err != nil {
-			return err
-		}
-	}
-	if err := p.deleteVolumes(ctx, doomed); err != nil {
-		return err // the data that is left may need its keys
-	}
-	return p.deleteSecrets(ctx, kept)
+	return p.operator().remove(ctx, r, true)
 }
 
 func (p *project) newDownRequest(ctx context.Context, flags *pflag.FlagSet) (r shoalapi.OperationRequest, err error) {
@@ -155,125 +137,54 @@ func (p *project) isDeployed(ctx context.Context) (bool, error) {
 }
 
 // wordRemoval returns the question before a stack's removal.
-func wordRemoval(plan shoalapi.OperationPlan, stack string, doomed []volume.OnNode) string {
+func wordRemoval(plan shoalapi.OperationPlan, stack string) string {
 	if removesPreview(plan) {
 		return "Remove preview " + stack + " with its volumes?"
 	}
-	if len(doomed) == 0 {
-		var notes strings.Builder
-		for _, f := range plan.Findings {
-			if f.Code == check.LostCheckpoints || f.Code == check.LostRevisions {
-				printFinding(&notes, "", f)
-			}
+
+	var notes, volumes strings.Builder
+	isDeployed := false
+	for _, step := range slices.Concat(plan.Stages...) {
+		isDeployed = isDeployed || step.Object == cluster.KindStack
+		switch {
+		case step.Object == cluster.KindVolume:
+			fmt.Fprintf(&volumes, "  %s on %s\n", step.Name, daemon.Printable(step.Node))
+		case step.Object == cluster.KindSecret && !isDeployed: // an earlier removal has kept it
+			fmt.Fprintf(&notes, "This deletes secret %s.\n", step.Name)
 		}
-		return notes.String() + "Remove stack " + stack + "? Its volumes stay."
+	}
+	if volumes.Len() > 0 {
+		return fmt.Sprintf("%sThis deletes the data of:\n%sRemove stack %s and these volumes?", &notes, &volumes, stack)
 	}
 
-	question := "This deletes the data of:\n"
-	for _, v := range doomed {
-		question += "  " + v.Name + " on " + v.Node + "\n"
+	for _, f := range plan.Findings {
+		if f.Code == check.LostCheckpoints || f.Code == check.LostRevisions {
+			printFinding(&notes, "", f)
+		}
 	}
-	return question + "Remove stack " + stack + " and these volumes?"
+	return notes.String() + "Remove stack " + stack + "? Its volumes stay."
 }
 
-// chooseVolumes returns the volumes that --volumes deletes, and names the stack's others.
-func (p *project) chooseVolumes(ctx context.Context) ([]volume.OnNode, error) {
+// listOwnObjects returns what the project's files declare, and do not take from outside the stack.
+func (p *project) listOwnObjects(ctx context.Context) (own shoalapi.DeclaredObjects, _ error) {
 	stack, err := p.load(ctx)
 	if err != nil {
-		return nil, err
+		return own, err
 	}
 
-	running, err := p.cli.Client().ServiceList(ctx, client.ServiceListOptions{})
-	if err != nil {
-		return nil, err
-	}
-
-	isOwn := matchOwnVolumes(p.name, stack.Services, running.Items)
-	found, err := volume.FindOfStack(ctx, p.cli.Cli, p.name, isOwn) // a dry run's copy has no volumes
-	if errdefs.IsPermissionDenied(err) {
-		return nil, errors.New("deleting volumes requires the admin role: leave out --volumes, or ask an admin")
-	}
-
-	return slices.DeleteFunc(found, func(v volume.OnNode) bool {
-		if !isOwn(v.Name) {
-			fmt.Fprintf(p.cli.Out(), "Keeping volume %s on %s\n  To delete it: shoal --node %[2]s volume rm %[1]s\n",
-				v.Name, v.Node)
-		}
-		return !isOwn(v.Name)
-	}), err
-}
-
-// slotInVolumeName matches what follows the service in a slot volume's name. A global service's slots are node IDs.
-var slotInVolumeName = regexp.MustCompile(`^\.(\d+|[0-9a-z]{25})\.[^@]+$`)
-
-// matchOwnVolumes returns a test for the named volumes and the slot volumes of the services in a stack's files. It
-// fails for a volume that any service mounts as an external one, or from outside the stack, and for an anchor: the
-// host folder stays, so the swarm must remember its node.
-func matchOwnVolumes(stack string, inFiles []swarm.ServiceSpec, running []swarm.Service) func(name string) bool {
-	specs := slices.Clone(inFiles)
-	for _, s := range running {
-		specs = append(specs, s.Spec)
-	}
-
-	named, foreign := map[string]bool{}, map[string]bool{}
-	for i, spec := range specs {
-		for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-			owner := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels[cluster.LabelStack]
-			if owner != stack || spec.Labels[cluster.LabelStack] != stack {
-				foreign[m.Source] = true
-			} else if i < len(inFiles) { // in a deployed spec, a ./ mount looks the same
-				named[m.Source] = true
+	var external []string
+	for _, spec := range stack.Services {
+		own.Services = append(own.Services, spec.Name)
+		for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
+			if cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels[cluster.LabelStack] == p.name {
+				own.Volumes = append(own.Volumes, m.Source)
+			} else {
+				external = append(external, m.Source)
 			}
 		}
 	}
 
-	return func(name string) bool {
-		name, _, _ = strings.Cut(name, "@") // what a move has set aside goes with its volume
-		isOfSlot := slices.ContainsFunc(inFiles, func(s swarm.ServiceSpec) bool {
-			rest, isOfService := strings.CutPrefix(name, s.Name)
-			return isOfService && slotInVolumeName.MatchString(rest)
-		})
-		return (named[name] || isOfSlot) && !foreign[name] && !cluster.IsAnchor(name)
-	}
-}
-
-func (p *project) deleteVolumes(ctx context.Context, doomed []volume.OnNode) error {
-	var errs []error
-	for _, v := range doomed {
-		if p.cli.InDryRun() {
-			dryrun.Note(p.cli, "- volume "+v.Name+" on "+v.Node)
-			continue
-		}
-
-		fmt.Fprintf(p.cli.Out(), "Removing volume %s on %s\n", v.Name, v.Node)
-		if err := v.Delete(ctx, p.cli); err != nil {
-			errs = append(errs, fmt.Errorf("volume %s on %s: %w", v.Name, v.Node, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// listKeptSecrets returns the secrets of the project's files that an earlier removal has left for the stack's data.
-func (p *project) listKeptSecrets(ctx context.Context) ([]swarm.Secret, error) {
-	own, _ := p.readOutline(ctx).SplitObjects(p.name, "secrets")
-	secrets, err := p.cli.Client().SecretList(ctx, client.SecretListOptions{Filters: deployed.Filter(p.name)})
-	return slices.DeleteFunc(secrets.Items, func(s swarm.Secret) bool { return !slices.Contains(own, s.Spec.Name) }), err
-}
-
-// describeKeptSecrets returns the lines that precede the question whether to delete them.
-func describeKeptSecrets(kept []swarm.Secret) (lines string) {
-	for _, s := range kept {
-		lines += "This deletes secret " + s.Spec.Name + ".\n"
-	}
-	return lines
-}
-
-func (p *project) deleteSecrets(ctx context.Context, kept []swarm.Secret) error {
-	for _, s := range kept {
-		fmt.Fprintln(p.cli.Out(), "Removing secret", s.Spec.Name)
-		if _, err := p.cli.Client().SecretRemove(ctx, s.ID, client.SecretRemoveOptions{}); err != nil {
-			return fmt.Errorf("secret %s: %w", s.Spec.Name, err)
-		}
-	}
-	return nil
+	own.Volumes = slices.DeleteFunc(own.Volumes, func(name string) bool { return slices.Contains(external, name) })
+	own.Secrets, _ = p.readOutline(ctx).SplitObjects(p.name, "secrets")
+	return own, nil
 }

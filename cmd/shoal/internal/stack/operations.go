@@ -145,7 +145,7 @@ func (o operator) follow(ctx context.Context, plan shoalapi.OperationPlan) error
 
 	steps, now, printed := slices.Concat(plan.Stages...), plan.Progress, 0
 	for {
-		made := countMade(steps, now)
+		made := min(now.Made, len(steps))
 		o.printSteps(steps[printed:max(printed, made)])
 		printed = max(printed, made)
 		if now.HasEnded {
@@ -169,18 +169,11 @@ func (o operator) follow(ctx context.Context, plan shoalapi.OperationPlan) error
 // detach prints the steps that the request itself has made, and returns their errors.
 func (o operator) detach(plan shoalapi.OperationPlan) error {
 	steps := slices.Concat(plan.Stages...)
-	o.printSteps(steps[:countMade(steps, plan.Progress)])
+	o.printSteps(steps[:min(plan.Progress.Made, len(steps))])
 	if plan.Progress.Failure != "" {
 		return errors.New(daemon.PrintableLines(plan.Progress.Failure))
 	}
 	return nil
-}
-
-func countMade(steps []cluster.OperationStep, now shoalapi.OperationProgress) int {
-	if now.HasEnded && now.Made == 0 {
-		return len(steps)
-	}
-	return min(now.Made, len(steps))
 }
 
 // awaitProgress returns when an operation has made more steps, has ended, or has waited a while. It outlasts an
@@ -200,6 +193,8 @@ func (o operator) awaitProgress(ctx context.Context, id string, made int) (now s
 		case ctx.Err() != nil:
 			fmt.Fprintf(o.cli.Err(), "The swarm goes on without this command: see 'shoal status %s'.\n", o.stack)
 			return now, context.Cause(ctx)
+		case errdefs.IsNotFound(err):
+			return now, fmt.Errorf("the swarm no longer knows how this command has ended: see 'shoal status %s'", o.stack)
 		case errdefs.IsPermissionDenied(err), errdefs.IsUnauthorized(err), time.Now().After(giveUpAt):
 			return now, fmt.Errorf("%w\nThe swarm may go on without this command: see 'shoal status %s'", err, o.stack)
 		}
@@ -219,10 +214,9 @@ func (o operator) reportEnd(end shoalapi.OperationProgress) error {
 }
 
 var stepVerbs = map[cluster.OperationAction]string{
-	cluster.OperationStart:    "Starting",
-	cluster.OperationStop:     "Stopping",
-	cluster.OperationRestart:  "Restarting",
-	cluster.OperationRecreate: "Recreating",
+	cluster.OperationStart:   "Starting",
+	cluster.OperationStop:    "Stopping",
+	cluster.OperationRestart: "Restarting",
 }
 
 // printSteps prints the lines of Docker's `stack rm` for a removal, and otherwise the names of the Compose file.
@@ -238,6 +232,10 @@ func (o operator) printSteps(steps []cluster.OperationStep) {
 			fmt.Fprintln(o.cli.Out(), "Unfollowing", name)
 		case step.Object == cluster.KindPreview:
 			fmt.Fprintln(o.cli.Out(), "Removing preview", name, "with its volumes")
+		case step.Object == cluster.KindVolume && o.cli.InDryRun(): // the copy of the swarm has no volumes
+			dryrun.Note(o.cli, "- volume "+name+" on "+daemon.Printable(step.Node))
+		case step.Object == cluster.KindVolume:
+			fmt.Fprintln(o.cli.Out(), "Removing volume", name, "on", daemon.Printable(step.Node))
 		case step.Action == cluster.OperationRemove:
 			fmt.Fprintln(o.cli.Out(), "Removing", step.Object, name)
 		default:

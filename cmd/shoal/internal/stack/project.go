@@ -58,7 +58,7 @@ func defaultToFolder(c *cobra.Command, cli *dryrun.Cli) {
 				Kind:    cluster.OperationRemove,
 				Removal: shoalapi.Removal{IsStackRm: true, Folder: &shoalapi.FolderFacts{}},
 			})
-			err = confirm(cmd.Context(), cli, wordRemoval(plan, stack, nil), "naming the stack")
+			err = confirm(cmd.Context(), cli, wordRemoval(plan, stack), "naming the stack")
 		}
 		if err != nil {
 			return err

@@ -29,9 +29,9 @@ addresses, and its volumes with their last backups.
 
 The exit code is 1 if that revision or a service has failed, while a service
 that should serve does not or fails most of its requests, while a route's
-labels block it, while restored data lacks migrations, and while the swarm has
-no leader. Alerts and a scheduled job's failed run are shown, but do not change
-the exit code.`,
+labels block it, while a failed start leaves it stopped, while restored data
+lacks migrations, and while the swarm has no leader. Alerts and a scheduled
+job's failed run are shown, but do not change the exit code.`,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, closeConnections := daemon.KeepConnections(cmd.Context(), dockerCLI.Client())

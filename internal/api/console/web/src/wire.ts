@@ -628,6 +628,7 @@ export interface OperationStep {
   Object: string;
   Name: string;
   ID?: string;
+  Node?: string;
   Replicas?: number;
 }
 

@@ -50,8 +50,8 @@ export function OperationNotices({ Operations }: Stack) {
       {Operations?.map(({ Action, CreatedAt, HasFailed, Failure }) => (
         <Notice tone={HasFailed ? "critical" : "busy"}>
           <p>
-            {capitalize({ remove: "removal", recreate: "restart" }[Action] ?? Action)}{" "}
-            {HasFailed ? "failed" : "under way"}. It began <Ago time={CreatedAt} />.
+            {capitalize(Action === "remove" ? "removal" : Action)} {HasFailed ? "failed" : "under way"}. It began{" "}
+            <Ago time={CreatedAt} />.
           </p>
           {Failure && <Prose text={Failure} />}
         </Notice>

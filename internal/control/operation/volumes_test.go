@@ -1,4 +1,4 @@
-package stack
+package operation
 
 import (
 	"testing"
@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 func TestDownDeletesOnlyTheProjectsVolumes(t *testing.T) {
@@ -22,10 +23,13 @@ func TestDownDeletesOnlyTheProjectsVolumes(t *testing.T) {
 	}
 
 	anchor := cluster.AnchorName("shop", "/srv")
-	inFiles := newSpec("shop", "shop_external", "shop_data", "shop_lent", "common", anchor)
-	isOwn := matchOwnVolumes("shop", []swarm.ServiceSpec{inFiles}, []swarm.Service{
-		{Spec: newSpec("shop", "", "shop_data", "shop_bind-uploads", "shop_external")},
-		{Spec: newSpec("blog", "shop_lent", "common")},
+	declared := shoalapi.DeclaredObjects{
+		Volumes:  []string{"shop_data", "shop_lent", "common", anchor},
+		Services: []string{"shop_db"},
+	}
+	isOwn := matchOwnVolumes("shop", declared, []swarm.ServiceSpec{
+		newSpec("shop", "", "shop_data", "shop_bind-uploads", "shop_external"),
+		newSpec("blog", "shop_lent", "common"),
 	})
 
 	for name, want := range map[string]bool{
