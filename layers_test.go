@@ -122,6 +122,7 @@ var limits = []limit{
 	// The client talks to the API and to nothing else, except: doctor also works without a daemon, machines installs
 	// one, and compose checks files as a manager would.
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},
+	{"cmd/shoal/internal/edge", client("internal/cluster/httproute/labels")},
 	{"cmd/shoal/internal/machines", client("internal/monitor/doctor", "cmd/internal/*")},
 	{"cmd/shoal/internal/deploy/compose", deploying("internal/control/runnable", "internal/control/doors",
 		"internal/cluster/template", "internal/cluster/httproute/labels")},

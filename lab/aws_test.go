@@ -219,7 +219,7 @@ func TestAWS(t *testing.T) {
 		return nil
 	})
 
-	al.shoal(rest[0], "edge", "enable", "--email=admin@example.test", "--ca=https://127.0.0.1:1/directory")
+	al.shoal(rest[0], "edge", "enable", "-y", "--email=admin@example.test", "--ca=https://127.0.0.1:1/directory")
 	al.shoal(rest[0], "console", "serve", "--host=console.example.test")
 	al.awaitPorts("443/TCP_UDP 80/TCP 8080/TCP 8443/TCP")
 	al.shoal(rest[0], "console", "stop")

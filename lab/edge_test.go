@@ -39,7 +39,7 @@ type edgeLab struct {
 	roots *x509.CertPool
 }
 
-func (tl *testLab) enableEdge(via int) edgeLab {
+func (tl *testLab) enableEdge(via int, options ...string) edgeLab {
 	tl.t.Helper()
 	roots, err := tl.Command(tl.t.Context(), 0, "curl", "-sk", "https://"+lab.Authority+"/roots.pem").Output()
 	file := filepath.Join(tl.t.TempDir(), "roots.pem")
@@ -47,8 +47,13 @@ func (tl *testLab) enableEdge(via int) edgeLab {
 		tl.t.Fatal(err)
 	}
 
-	tl.shoal(via, "edge", "enable", "--email", "ops@example.test", "--ca", "https://"+lab.Authority+"/dir",
-		"--ca-cert", file, "--dns-server", lab.DNSServer)
+	if strings.Contains(tl.shoal(via, "edge", "enable", "--help"), "--yes") { // an earlier release does not ask
+		options = append(options, "--yes")
+	}
+	tl.shoal(via, append([]string{
+		"edge", "enable", "--email", "ops@example.test", "--ca", "https://" + lab.Authority + "/dir",
+		"--ca-cert", file, "--dns-server", lab.DNSServer,
+	}, options...)...)
 	el := edgeLab{tl, x509.NewCertPool()}
 	el.roots.AppendCertsFromPEM(roots)
 	return el

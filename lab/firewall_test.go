@@ -64,7 +64,7 @@ func TestBehindUfw(t *testing.T) {
 		}
 	}
 
-	say("edge enable --email ops@example.test --ca https://"+lab.Authority+"/dir",
+	say("edge enable --yes --email ops@example.test --ca https://"+lab.Authority+"/dir",
 		"WARNING: on node1", "ufw allow 80/tcp && ufw allow 443/tcp")
 	say("console serve --self-signed", "WARNING: on node1", "ufw allow 8443/tcp")
 	ufw("deny 5432,5433/tcp")

@@ -34,6 +34,9 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 
 		spec := spec // the transaction may be repeated
 		settleAccessLog(tx.Snapshot, &spec)
+		if err := skipServices(tx, &spec); err != nil { // first, since the edge need not understand their labels
+			return err
+		}
 		if err := checkEdgeSettings(tx, &spec); err != nil {
 			return err
 		}
@@ -227,6 +230,10 @@ func listRouteWarnings(view visible.View, snap *store.Snapshot, s *cluster.Servi
 		return nil
 	}
 	if !s.WantsEdge() {
+		if sites, ok := s.Spec.Labels[labels.HTTP]; ok && slices.Contains(snap.EdgeSettings().Skipped, s.Spec.Name) {
+			return []string{fmt.Sprintf("%q is not served, since 'shoal edge enable' has skipped the service: "+
+				"to serve it, give it the label %s=true", sites, labels.Edge)}
+		}
 		if c := s.Spec.TaskTemplate.ContainerSpec; c != nil && hasTraefikRoutes(c.Labels) {
 			return []string{"the edge reads no labels of containers: move them to deploy.labels, or use --label"}
 		}

@@ -236,6 +236,8 @@ func (m *Manager) createService(
 			return errdefs.ErrAlreadyExists.WithMessage(
 				"name conflicts with an existing object: service " + have.Spec.Name + " already exists")
 		}
+
+		HideIfSkipped(tx.Snapshot, &s.Spec)
 		if err := policy.Admit(tx.Snapshot, s); err != nil {
 			return err
 		}

@@ -197,6 +197,7 @@ func (m *Manager) updateService(
 		} else {
 			s.Spec = spec
 		}
+		HideIfSkipped(tx.Snapshot, &s.Spec)
 
 		if old.JobStatus != nil && updateStartsRun(old, &s.Spec) {
 			startNextRun(s, m.Store.Now())

@@ -314,6 +314,10 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 func (d draft) storeReferences(ctx context.Context, sub *submission) error {
 	// A preview's specs are narrowed first, because they name the secrets that it gets.
 	d.derivePreview(sub)
+	for i := range sub.Services { // or the label would count as a change by hand
+		control.HideIfSkipped(d.snapshot(), &sub.Services[i].Spec)
+	}
+
 	if err := d.prepareRestore(ctx, sub); err != nil {
 		return err
 	}

@@ -42,6 +42,10 @@ The edge routes requests to services that have --http or Traefik labels. If
 such a service already exists and does not publish a port, it gets a rolling
 update.
 
+The first time, the command lists the sites that the edge would serve, and
+asks. A service that you decline gets the label shoal.edge=false, also at
+later deploys, until you give it shoal.edge=true.
+
 Shoal requests and renews certificates automatically. By enabling the edge you
 accept the terms of the certificate authority.
 
@@ -67,6 +71,8 @@ requests at once. Omitted options keep their values, and "" resets an option.`,
 	flags.Bool("skip-dns-check", false, "Request certificates without checking that DNS points to the edge")
 	flags.String("access-log", "", "Which `requests` to log: all, errors or off (a new edge logs all)")
 	flags.Bool("log-addresses", false, "Log full client IP addresses instead of their /24 or /48")
+	flags.StringSlice("skip", nil, "Keep this `service` off the edge")
+	flags.BoolP("yes", "y", false, "Serve the existing sites without asking")
 	return cmd
 }
 
@@ -89,10 +95,23 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 		return err
 	}
 
+	spec.Skipped, _ = flags.GetStringSlice("skip")
+	if isFirstTime := !status.Enabled && status.Spec.Email == ""; isFirstTime {
+		yes, _ := flags.GetBool("yes")
+		declined, err := confirmSites(ctx, dockerCLI, spec.Skipped, yes)
+		if err != nil {
+			return err
+		}
+		spec.Skipped = append(spec.Skipped, declined...)
+	}
+
 	if err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathEdgeEnable, spec, nil); err != nil {
 		return err
 	}
 
+	for _, service := range spec.Skipped {
+		fmt.Fprintf(dockerCLI.Out(), "Service %s stays off the edge until it has the label shoal.edge=true.\n", service)
+	}
 	daemon.WarnOfDropped(dockerCLI.Err(), "constraint", status.Spec.Constraints, spec.Constraints)
 
 	admitsAuthority := func(entry string) bool { return entry == "any" || entry == "cloudflare" }
