@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/registryauth"
 )
 
 func (a *api) imageRoutes() []route {
@@ -247,6 +248,11 @@ func (a *api) inspectDistribution(c *call) error {
 			d, err = a.Images.Distribution(c.Context(), ref, auth)
 			return err
 		})
+	}
+
+	// As in Docker, this route answers 401 where a pull answers 404. So 404 means that the registry lacks the image.
+	if registryauth.IsRefusal(err) {
+		return errdefs.ErrUnauthenticated.WithMessage(err.Error())
 	}
 	if err != nil {
 		return err

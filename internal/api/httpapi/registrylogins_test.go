@@ -5,11 +5,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/registry"
+
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/registryauth"
 )
 
 func TestRegistryLoginRoutes(t *testing.T) {
@@ -52,6 +57,21 @@ func TestRegistryLoginRoutes(t *testing.T) {
 		got := w.Body.String()
 		if w.Code != tc.status || !strings.Contains(got, tc.want) || strings.Contains(got, "canary") {
 			t.Errorf("%s %s %s: got %d %s, want %d %s", tc.method, tc.path, tc.body, w.Code, got, tc.status, tc.want)
+		}
+	}
+}
+
+// A deploy takes a 404 for a deleted digest, so refused credentials must not have that status, as they do in a pull.
+func TestALookupTellsRefusedCredentialsFromAMissingImage(t *testing.T) {
+	missing := errdefs.ErrNotFound.WithMessage("no such image")
+	for want, answer := range map[int]error{404: missing, 401: &registryauth.Refusal{Err: missing}} {
+		images := apitest.NewEngine()
+		images.Authorize = func(reference.Named, *registry.AuthConfig) error { return answer }
+
+		w := httptest.NewRecorder()
+		httpapi.New(httpapi.Config{Images: images}).ServeHTTP(w, httptest.NewRequest("GET", "/distribution/a:1/json", nil))
+		if w.Code != want {
+			t.Errorf("%T: got the status %d, want %d", answer, w.Code, want)
 		}
 	}
 }

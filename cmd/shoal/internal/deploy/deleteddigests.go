@@ -2,7 +2,6 @@ package deploy
 
 import (
 	"context"
-	"strings"
 	"sync"
 	"time"
 
@@ -62,10 +61,9 @@ func findDeletedDigests(ctx context.Context, api client.APIClient, logins map[st
 		asking.Go(func() {
 			_, err := api.DistributionInspect(ctx, image, client.DistributionInspectOptions{EncodedRegistryAuth: login})
 
-			// Docker's API gives refused credentials the same status, so only the text tells them apart.
 			mu.Lock()
 			defer mu.Unlock()
-			isDeleted[image] = errdefs.IsNotFound(err) && strings.Contains(err.Error(), "manifest unknown")
+			isDeleted[image] = errdefs.IsNotFound(err) // refused credentials have another status
 		})
 	}
 
