@@ -2,6 +2,7 @@ package console
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -110,6 +111,53 @@ func TestANodeIsDrainedOnlyOnceItCanBeSwitchedOff(t *testing.T) {
 
 	edit(f, "data", func(v *cluster.Volume) { v.Home = "node2id" })
 	want("drained", "")
+}
+
+// makeGlobal turns bank_api into a global service with a volume.
+func (f *fixture) makeGlobal(volume string) {
+	edit(f, f.service("bank_api").ID, func(s *cluster.Service) {
+		s.Spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
+		s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: volume, Target: "/data"}}
+	})
+}
+
+func TestDrainPreviewSaysEitherThatAVolumeMovesOrThatItStays(t *testing.T) {
+	f := newFixture(t)
+	f.addNode("node2")
+	f.addDatabase()
+	want := func(outcome string) {
+		t.Helper()
+		p := f.preview("drain", wire.Input{Target: "node1"})
+
+		var got []string
+		if slices.ContainsFunc(p.Changes, func(c wire.Change) bool { return c.Name == "shop_data" && c.Action == "move" }) {
+			got = append(got, "moves")
+		}
+		if strings.Contains(strings.Join(p.Warnings, " "), "shop_data stays") {
+			got = append(got, "stays")
+		}
+		wantText(t, strings.Join(got, " and "), outcome)
+	}
+
+	f.makeGlobal("shop_data")
+	want("moves")
+
+	// A scheduled job's volume waits for the next run.
+	f.stopTasks("shop_db-1")
+	edit(f, f.service("shop_db").ID, func(s *cluster.Service) { s.Schedule = &cluster.ScheduleStatus{} })
+	want("stays")
+}
+
+func TestANodeWithTheVolumeOfAGlobalServiceIsNotDrained(t *testing.T) {
+	f := newFixture(t)
+	f.addNode("node2")
+	f.makeGlobal("bank_cache")
+	edit(f, "node1id", func(n *cluster.Node) { n.Spec.Availability = swarm.NodeAvailabilityDrain })
+	f.stopTasks("shop_api-1", "shop_api-2", "bank_api-1", "bank_api-2")
+
+	node := decode[wire.Node](t, f.get("admin", "views/node/node1"), http.StatusOK)
+	wantText(t, node.Drain, "holds data")
+	wantText(t, node.Problems[0].What, "node1 still holds the data of bank_cache")
 }
 
 func TestActivatingANodeThatIsOff(t *testing.T) {

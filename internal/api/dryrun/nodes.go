@@ -1,6 +1,7 @@
 package dryrun
 
 import (
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -25,4 +26,9 @@ func (c comparison) diffNodes() ([]shoalapi.DryRunChange, error) {
 func isDrained(snap *store.Snapshot, nodeID string) bool {
 	n, exists := store.Get[*cluster.Node](snap, nodeID)
 	return exists && n.Spec.Availability == swarm.NodeAvailabilityDrain
+}
+
+// staysBehind reports whether a drain leaves a volume where it is for now, as that of a job between its runs.
+func staysBehind(snap *store.Snapshot, v *cluster.Volume) bool {
+	return isDrained(snap, v.Home) && slices.Contains(drain.FindRemains(snap, v.Home).Idle, v.Name)
 }

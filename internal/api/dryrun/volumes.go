@@ -65,7 +65,7 @@ func (c comparison) describeWork(v *cluster.Volume) (work shoalapi.DryRunChange)
 			fmt.Sprintf("%s would save it to the backup repository %s.", home, v.Settings.Backup.Place),
 			"Not checked: whether the node reaches the repository, and whether the command of --before works.",
 		}
-	case existed && homes.MustMove(c.after, v) && !homes.MustMove(c.before, v):
+	case existed && homes.MustMove(c.after, v) && !homes.MustMove(c.before, v) && !staysBehind(c.after, v):
 		work.Action = "move" // the planner chooses the new home later
 		work.Fields = []shoalapi.DryRunField{{Path: "Home", From: home, To: describeTargets(c.after, v)}}
 	}

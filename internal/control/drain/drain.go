@@ -52,7 +52,13 @@ func FindRemains(snap *store.Snapshot, nodeID string) (r Remains) {
 		}
 	}
 
-	r.Idle = append(r.Idle, listGlobalVolumes(snap, nodeID)...)
+	// A volume that a replicated service mounts too is tracked, and goes where that service goes.
+	tracked := slices.Concat(r.Leaving, r.Stuck, r.Idle)
+	for _, name := range listGlobalVolumes(snap, nodeID) {
+		if !slices.Contains(tracked, name) {
+			r.Idle = append(r.Idle, name)
+		}
+	}
 	return r
 }
 
