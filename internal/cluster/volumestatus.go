@@ -16,7 +16,9 @@ type VolumeStatus struct {
 	// Size is the last reported size in bytes, or 0.
 	Size int64
 	// UsedBy lists the slots that need the volume, as SERVICE.SLOT.
-	UsedBy   []string
+	UsedBy []string
+	// Services names the services that mount it. Unlike UsedBy, it includes those that are stopped.
+	Services []string `json:",omitempty"`
 	Settings VolumeSettings
 	// Lost means that the home is down, has left the swarm or no longer has the volume.
 	Lost bool

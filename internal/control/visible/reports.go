@@ -147,6 +147,7 @@ func (v View) Volumes(snap *store.Snapshot, all []cluster.VolumeStatus) []cluste
 			service := slot[:max(strings.LastIndexByte(slot, '.'), 0)]
 			return v.ServiceName(snap, service) != service
 		})
+		s.Services = slices.DeleteFunc(s.Services, func(name string) bool { return v.ServiceName(snap, name) != name })
 		shown = append(shown, s)
 	}
 	return shown

@@ -76,6 +76,11 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 	}
 	slices.Sort(s.UsedBy)
 
+	for _, t := range Uses(snap, v) {
+		s.Services = append(s.Services, t.ServiceName)
+	}
+	s.Services = slices.Compact(slices.Sorted(slices.Values(s.Services)))
+
 	for _, c := range listCopies(v, s.Lost) {
 		if slices.Contains(CopyNodes(v), findSuccessor(snap, c.Node)) {
 			continue // it is listed under its machine's new ID

@@ -105,7 +105,7 @@ func printVolumes(w io.Writer, all []cluster.VolumeStatus, now time.Time) {
 	t := daemon.NewTable(w, 6, "VOLUME", "SIZE", "HOME", "USED BY", "COPIES")
 	for _, v := range all {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n",
-			v.Name, formatSize(v.Size), formatHome(v), formatUsers(v.UsedBy), formatCopies(v.Copies, now))
+			v.Name, formatSize(v.Size), formatHome(v), formatUsers(listUsers(v)), formatCopies(v.Copies, now))
 		for _, a := range v.Aside {
 			fmt.Fprintf(t, "%s\t%s\t%s\t(old data)\t-\n", daemon.Printable(a.Name), formatSize(a.Size), a.Node)
 		}
@@ -140,6 +140,18 @@ func formatHome(v cluster.VolumeStatus) string {
 		return v.Home + " (lost)"
 	}
 	return v.Home
+}
+
+// listUsers returns the slots that need a volume or, without any, the services that mount it once they start.
+func listUsers(v cluster.VolumeStatus) (users []string) {
+	if len(v.UsedBy) > 0 {
+		return v.UsedBy
+	}
+
+	for _, service := range v.Services {
+		users = append(users, service+" (no task)")
+	}
+	return users
 }
 
 func formatUsers(slots []string) string {

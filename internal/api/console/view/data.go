@@ -43,7 +43,7 @@ func (r Reader) Volumes() *wire.Volumes {
 	for _, status := range view.Volumes(r.Records, homes.List(r.Records, r.Now)) {
 		v, _ := store.Get[*cluster.Volume](r.Records, status.ID)
 		_, stack := v.Subject()
-		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack, Services: r.listServicesOf(v)}
+		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack}
 	}
 
 	out.Can = r.Allowed("", "back-up-volume", "restore-volume")
@@ -53,17 +53,6 @@ func (r Reader) Volumes() *wire.Volumes {
 		}
 	}
 	return out
-}
-
-// listServicesOf returns the names of the services that mount a volume, whether or not they run.
-func (r Reader) listServicesOf(v *cluster.Volume) (names []string) {
-	for _, t := range homes.Uses(r.Records, v) {
-		if r.sees(t.Labels[cluster.LabelStack]) {
-			names = append(names, t.ServiceName)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 // ListKeptVolumes returns the names of the volumes in which a stack has data, also after its removal.

@@ -31,8 +31,6 @@ type VolumeBackups struct{ Backups []cluster.Backup }
 type VolumeRow struct {
 	cluster.VolumeStatus
 	Stack string // empty unless one stack alone owns it
-	// Services names the services that mount it. Unlike UsedBy, it includes those that are stopped.
-	Services []string `json:",omitempty"`
 }
 
 // Progress is the view "progress/moves" or "progress/sizes": what nodes tell of volumes only on request. It lacks the
