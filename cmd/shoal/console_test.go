@@ -275,3 +275,25 @@ func TestConsoleScalingKeepsTheWayBack(t *testing.T) {
 		t.Errorf("got the changes %s, want the three replicas to stay", changes)
 	}
 }
+
+func TestConsoleEditsAStackAfterARotation(t *testing.T) {
+	c := newOperatorConsole(t)
+	edit := func(image string) *wire.Input {
+		text := "secrets: {key: {environment: KEY}}\nconfigs: {motd: {content: hello}}\n" +
+			"services:\n  api: {image: '" + image + "', secrets: [key], configs: [motd]}\n"
+		return &wire.Input{Target: "shop", Files: []wire.File{{Name: "compose.yaml", Text: text}}}
+	}
+
+	first := edit("api:1")
+	first.IsNew, first.Attachments = true, []wire.File{{Name: ".env", Text: "KEY=one"}}
+	c.apply("deploy", first)
+	c.apply("rotate-secret", &wire.Input{Target: "shop_key", Data: "two"})
+	c.apply("rotate-config", &wire.Input{Target: "shop_motd", Data: "goodbye"})
+	c.apply("deploy", edit("api:2"), `"To":"api:2@`,
+		"secret shop_key keeps its rotated value", "config shop_motd keeps its rotated value")
+
+	snap, _ := c.ctl.Snapshot(t.Context())
+	if motd, _ := snap.ConfigByName("shop_motd"); string(motd.Spec.Data) != "goodbye" {
+		t.Errorf("got the config %q, want the rotated one", motd.Spec.Data)
+	}
+}

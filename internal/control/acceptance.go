@@ -30,6 +30,8 @@ type OperatorInput struct {
 	Version string
 	// Origin is who has written what, Effect what requires the admin role, and Advice how to check or replace it.
 	Origin, Effect, Advice string
+	// Action is the request that the Advice names, if it names one.
+	Action shoalapi.RemedyAction
 	// Accept makes it the admin's. It is nil if the resulting spec is all that there is to remember.
 	Accept func(*store.Tx, *cluster.InputAuthor)
 }
@@ -238,7 +240,7 @@ func (all OperatorInputs) Judge(stack string, allow []string, isAttended bool) (
 		found = append(found, check.Caller{Allow: allow}.Judge(shoalapi.PlanFinding{
 			Code:   check.OperatorInput,
 			Text:   input.Origin + ", and " + input.Effect,
-			Remedy: shoalapi.Remedy{Text: input.Advice, Allow: kind},
+			Remedy: shoalapi.Remedy{Text: input.Advice, Allow: kind, Action: input.Action},
 		}))
 	}
 	if len(shoalapi.FilterFindings(found, shoalapi.SeverityRefusal)) == 0 {

@@ -170,9 +170,9 @@ func (c *call) rotate(ctx context.Context, kind string, pattern shoalapi.Pattern
 		c.findings = append(c.findings, shoalapi.PlanFinding{
 			Code:     "rotated-value",
 			Severity: shoalapi.SeverityWarning,
-			Text:     "Shoal will refuse a deploy of " + c.target.stack + " that brings the old value back.",
-			Remedy: shoalapi.Remedy{Text: "If the " + kind + " comes from a variable or from the text of the Compose " +
-				"file, change it there instead. If it comes from a file, change that file too."},
+			Text:     "The source of this " + kind + " still has the old value, which no deploy brings back.",
+			Remedy: shoalapi.Remedy{Text: "If it comes from a variable or from the text of the Compose file, change it " +
+				"there instead. If it comes from a file, change that file too: Shoal refuses a deploy with the old file."},
 		})
 	}
 	return rotation, err

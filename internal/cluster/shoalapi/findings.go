@@ -60,7 +60,7 @@ const (
 // as a button.
 type Remedy struct {
 	// Text is a sentence of advice. Beside an Action it may name that action's command, so the console shows only the
-	// button.
+	// button, if it has one.
 	Text string `json:",omitempty"`
 	// Allow is the value of --allow that accepts the finding.
 	Allow string `json:",omitempty"`
@@ -77,6 +77,8 @@ const (
 	ActionUnprotect    RemedyAction = "unprotect"     // end the protection of a stack
 	ActionDeploy       RemedyAction = "deploy"        // deploy services from the stack's files
 	ActionPrune        RemedyAction = "prune"         // also remove the services that have left the files
+	ActionPull         RemedyAction = "pull"          // deploy with the current images of the tags
+	ActionOpenHistory  RemedyAction = "open-history"  // choose a revision or a restore point of a stack
 	ActionRunJob       RemedyAction = "run-job"       // run a job
 	ActionRemoveSecret RemedyAction = "remove-secret" // delete a secret
 

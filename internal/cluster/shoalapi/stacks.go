@@ -41,6 +41,9 @@ type Submission struct {
 	Secrets  []swarm.SecretSpec `json:",omitempty"`
 	Configs  []swarm.ConfigSpec `json:",omitempty"`
 	Services []SubmittedService
+	// Inline names the secrets and configs that come from a variable or from the text of a Compose file. If a rotation
+	// has replaced such a value, the rotated one stays, and the deploy goes on.
+	Inline []string `json:",omitempty"`
 	// ExternalVolumes names the volumes that must exist already. In the mode compose, the leader looks for them.
 	ExternalVolumes []string `json:",omitempty"`
 	// Prune removes the stack's other services, except those whose full names are in Keep.

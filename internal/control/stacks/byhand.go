@@ -278,9 +278,11 @@ func (s *submission) warnOfRevertedImages(snap *store.Snapshot, h *handChanges, 
 		}
 
 		if !dataverdict.MayUpgradeData(nil, "", known.Deployed, withEqualVersions(snap, &spec, known.Deployed)) {
-			s.report(check.FailedRevision,
-				"%s returns to its earlier code, but a failed revision may have upgraded its data: "+
-					"to take the data back too, see 'shoal docs undo-a-release'", name)
+			s.add(shoalapi.PlanFinding{
+				Code:   check.FailedRevision,
+				Text:   name + " returns to its earlier code, but a failed revision may have upgraded its data",
+				Remedy: s.offerHistory(undoGuide),
+			})
 		}
 	}
 }

@@ -313,7 +313,7 @@ func TestPlainRollbackSaysThatTheMigrationStays(t *testing.T) {
 		r.wantMention(notesOf(out.Findings), "This undoes revision 2.")
 		r.wantMention(notesOf(out.Findings), "without a checkpoint of s_data: a rollback takes none")
 		r.wantMention(warningsOf(out.Findings), "the migration of revision 2 stays")
-		r.wantMention(warningsOf(out.Findings), "shoal stack rollback --with-data --to 1 s")
+		r.wantMention([]string{lossesOf(out.Findings)[0].Remedy.Text}, "shoal stack rollback --with-data --to 1 s")
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
@@ -165,11 +166,11 @@ func (s *submission) findKeptSettings(before, after *store.Snapshot, spec *swarm
 	switch {
 	case !control.SameSpec(own, merged):
 		input.Origin = "an operator may have made the changes by hand that " + spec.Name + " keeps"
-		input.Advice = fmt.Sprintf("'shoal status %s' lists them, and a deploy from a folder undoes them", s.stack)
+		input.Advice = "the stack's status lists them, and a deploy from a folder undoes them"
 	case s.isFromFiles() && keepsOtherImage(before, &old.Spec, spec):
 		input.Origin = fmt.Sprintf("an operator may have chosen the image %s, which %s keeps in place of %s",
 			cluster.ImageOf(spec), spec.Name, spec.Labels[labelFileImage])
-		input.Advice = "to get the image of the Compose file, deploy with --pull"
+		input.Advice, input.Action = "to get the image of the Compose file, deploy with --pull", shoalapi.ActionPull
 	default:
 		return
 	}

@@ -317,6 +317,7 @@ func (s *submission) adaptLosses(found []losses.Loss, before, after *store.Snaps
 			Kind:   shoalapi.AllowData,
 			Text:   "the stack loses what was written since the restore point",
 			Advice: "to take back only the code, use a plain 'shoal stack rollback " + s.stack + "'",
+			Action: shoalapi.ActionOpenHistory,
 		})
 	}
 	return found

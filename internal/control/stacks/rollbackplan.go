@@ -27,28 +27,29 @@ func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
 	s.noteUndoneRevisions(later)
 	s.noteSeededVolumes(snap, r)
 
-	migration := s.describeLastingMigration(snap)
+	migration := s.findLastingMigration(snap)
 	if compareRollout(snap, r) == cluster.SameProgram { // the code runs on that data already
-		if migration != "" {
-			s.report(check.LastingMigration, "%s", migration)
+		if migration != nil {
+			s.add(*migration)
 		}
 		return
 	}
 
-	risk := cmp.Or(s.describeRestoredData(snap, later), migration, s.describeUpgradedData(snap, r))
-	if risk == "" {
+	risk := cmp.Or(s.findRestoredData(snap, later), migration, s.findUpgradedData(snap, r))
+	if risk == nil {
 		return
 	}
 
-	remedy := shoalapi.Remedy{Allow: shoalapi.AllowData}
+	risk.Code, risk.Remedy.Allow = check.UntestedData, shoalapi.AllowData
 	if restore.HasCheckpointOf(snap, s.stack, s.out.RolledBackTo) {
-		remedy.Action, remedy.Targets = shoalapi.ActionRollBackWithData, []string{s.stack}
+		risk.Remedy.Action, risk.Remedy.Targets = shoalapi.ActionRollBackWithData, []string{s.stack}
 	}
-	s.add(shoalapi.PlanFinding{
-		Code:   check.UntestedData,
-		Text:   risk,
-		Remedy: remedy,
-	})
+	s.add(*risk)
+}
+
+// offerHistory returns the remedy of choosing another revision or restore point. advice says how on the command line.
+func (s *submission) offerHistory(advice string) shoalapi.Remedy {
+	return shoalapi.Remedy{Text: advice, Action: shoalapi.ActionOpenHistory, Targets: []string{s.stack}}
 }
 
 // noteUndoneRevisions names those of the revisions after the target of which something is still in force.
@@ -86,12 +87,12 @@ func (s *submission) noteSeededVolumes(snap *store.Snapshot, r *cluster.Rollout)
 	}
 }
 
-// describeRestoredData returns a warning if a volume has got other data since the target has ended, or "". After
+// findRestoredData returns a finding if a volume has got other data since the target has ended, or nil. After
 // `--with-data`, the previous revision is the very release that has damaged the data.
-func (s *submission) describeRestoredData(snap *store.Snapshot, later []cluster.Outcome) string {
+func (s *submission) findRestoredData(snap *store.Snapshot, later []cluster.Outcome) *shoalapi.PlanFinding {
 	i := slices.IndexFunc(later, func(o cluster.Outcome) bool { return !o.WentBack })
 	if i < 0 {
-		return ""
+		return nil
 	}
 
 	successor, _ := store.Get[*cluster.Config](snap, later[i].ID) // the outcomes are those of existing configs
@@ -103,16 +104,18 @@ func (s *submission) describeRestoredData(snap *store.Snapshot, later []cluster.
 		}
 	}
 	if len(names) == 0 {
-		return ""
+		return nil
 	}
 
-	return fmt.Sprintf("revision %d has not run since %s got earlier data back. It may fail on that data, or repeat "+
-		"the damage that was undone. To choose another revision with --to, see 'shoal stack history %s'",
-		s.out.RolledBackTo, text.ListSome(names, 3), s.stack)
+	return &shoalapi.PlanFinding{
+		Text: fmt.Sprintf("revision %d has not run since %s got earlier data back. It may fail on that data, or repeat "+
+			"the damage that was undone", s.out.RolledBackTo, text.ListSome(names, 3)),
+		Remedy: s.offerHistory("To choose another revision with --to, see 'shoal stack history " + s.stack + "'"),
+	}
 }
 
-// describeUpgradedData returns a warning if a later program has written to the volumes of a service, or "".
-func (s *submission) describeUpgradedData(snap *store.Snapshot, r *cluster.Rollout) string {
+// findUpgradedData returns a finding if a later program has written to the volumes of a service, or nil.
+func (s *submission) findUpgradedData(snap *store.Snapshot, r *cluster.Rollout) *shoalapi.PlanFinding {
 	var names []string
 	for _, c := range r.Changes {
 		service, exists := store.Get[*cluster.Service](snap, c.ID)
@@ -125,15 +128,20 @@ func (s *submission) describeUpgradedData(snap *store.Snapshot, r *cluster.Rollo
 		}
 	}
 	if len(names) == 0 {
-		return ""
+		return nil
 	}
 
-	return fmt.Sprintf("revision %d may not be able to read what a later version of %s has written. "+
-		"To take the data back too, see 'shoal docs undo-a-release'", s.out.RolledBackTo, text.ListSome(names, 3))
+	return &shoalapi.PlanFinding{
+		Text: fmt.Sprintf("revision %d may not be able to read what a later version of %s has written",
+			s.out.RolledBackTo, text.ListSome(names, 3)),
+		Remedy: s.offerHistory(undoGuide),
+	}
 }
 
-// describeLastingMigration returns a warning if the data keeps a migration that is later than the target, or "".
-func (s *submission) describeLastingMigration(snap *store.Snapshot) string {
+const undoGuide = "To take the data back too, see 'shoal docs undo-a-release'"
+
+// findLastingMigration returns a finding if the data keeps a migration that is later than the target, or nil.
+func (s *submission) findLastingMigration(snap *store.Snapshot) *shoalapi.PlanFinding {
 	stack, target := loadStack(snap, s.stack), s.out.RolledBackTo
 	last := 0
 	for _, o := range stack.Outcomes {
@@ -142,7 +150,7 @@ func (s *submission) describeLastingMigration(snap *store.Snapshot) string {
 		}
 	}
 	if last <= target {
-		return ""
+		return nil
 	}
 
 	// A restore may have undone that migration already.
@@ -154,18 +162,26 @@ func (s *submission) describeLastingMigration(snap *store.Snapshot) string {
 		}
 	}
 
-	warning := fmt.Sprintf("the migration of revision %d stays, so revision %d runs on the migrated data. ",
-		last, target)
+	f := &shoalapi.PlanFinding{
+		Code: check.LastingMigration,
+		Text: fmt.Sprintf("the migration of revision %d stays, so revision %d runs on the migrated data", last, target),
+	}
 	switch {
 	case !hasVolumes:
-		return warning + "To undo the migration, restore the database from its own backup"
+		f.Text += ". To undo the migration, restore the database from its own backup"
 	case !isMigrated:
-		return ""
+		return nil
 	case restore.HasCheckpointOf(snap, s.stack, target):
-		return fmt.Sprintf("%sTo take the data back too: 'shoal stack rollback --with-data --to %d %s'",
-			warning, target, s.stack)
+		f.Remedy = shoalapi.Remedy{
+			Text:    fmt.Sprintf("To take the data back too: 'shoal stack rollback --with-data --to %d %s'", target, s.stack),
+			Action:  shoalapi.ActionRollBackWithData,
+			Targets: []string{s.stack},
+		}
 	case !restore.HasBackupRepository(snap):
-		return warning + "It has no checkpoint, and the swarm has no backup repository"
+		f.Text += ". It has no checkpoint, and the swarm has no backup repository"
+	default:
+		f.Text += ". It has no checkpoint"
+		f.Remedy = s.offerHistory("To go back to a backup: 'shoal stack restore --at TIME " + s.stack + "'")
 	}
-	return warning + "It has no checkpoint; to go back to a backup: 'shoal stack restore --at TIME " + s.stack + "'"
+	return f
 }

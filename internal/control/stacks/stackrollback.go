@@ -98,13 +98,15 @@ func (s *submission) warnOfSameRelease(snap *store.Snapshot, stack *cluster.Stac
 		return
 	}
 
-	warning := fmt.Sprintf("revision %d differs from revision %d only in its variables, so the release stays",
-		target, latest)
+	f := shoalapi.PlanFinding{
+		Code: check.PartialRollback,
+		Text: fmt.Sprintf("revision %d differs from revision %d only in its variables, so the release stays", target, latest),
+	}
 	upToTarget := slices.DeleteFunc(listOutcomes(snap, stack), func(o cluster.Outcome) bool { return o.Number > target })
 	if earlier := findRollbackTarget(upToTarget); earlier > 0 {
-		warning += fmt.Sprint(": to go further back, add --to ", earlier)
+		f.Remedy = s.offerHistory(fmt.Sprint("To go further back, add --to ", earlier))
 	}
-	s.report(check.PartialRollback, "%s", warning)
+	s.add(f)
 }
 
 // findRollback returns the config of the revision with the given number, or for 0 that of the default.

@@ -153,8 +153,9 @@ func storeFile[Record cluster.Object, Spec any](
 
 	err := update(ctx, old.Key(), old.GetMeta().Version.Index, spec)
 
-	// Stored files still have the value from before a rotation. That must not block the change of another variable.
-	if _, isRetired := errors.AsType[*control.RetiredValueError](err); isRetired && sub.BasedOn != 0 {
+	// Stored files and variables still have the value from before a rotation. That must not block other changes.
+	_, isRetired := errors.AsType[*control.RetiredValueError](err)
+	if isRetired && (sub.BasedOn != 0 || slices.Contains(sub.Inline, name)) {
 		sub.report(check.StoredVariables,
 			"%s %s keeps its rotated value, which its variable or the Compose file still lacks", kind, name)
 		return nil

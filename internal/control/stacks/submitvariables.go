@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/control/passwords"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -246,16 +247,19 @@ func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster
 	s.out.Actions = nil // findBaseVersions says which versions are restored
 	s.BasedOn, s.Variables, s.Secrets, s.Configs = number, current.Variables, current.Secrets, current.Configs
 	if len(names) > 0 {
-		s.report(check.StoredVariables,
-			"the rollback does not undo what was stored for %s after revision %d: to go back, use 'shoal env set'",
-			text.ListSome(names, 10), number)
+		s.add(shoalapi.PlanFinding{
+			Code: check.StoredVariables,
+			Text: fmt.Sprintf("the rollback does not undo what was stored for %s after revision %d",
+				text.ListSome(names, 10), number),
+			Remedy: shoalapi.Remedy{Text: "To go back, use 'shoal env set'", Action: shoalapi.ActionStoreVariables},
+		})
 	}
 
 	awaited := rollout.Specs(revision.Services).Awaited()
 	for _, service := range current.Services {
 		name := service.Spec.Name
 		i := slices.IndexFunc(s.Services, func(old shoalapi.SubmittedService) bool { return old.Spec.Name == name })
-		if i < 0 {
+		if i < 0 || wasTakenBack(snap, s.stack, name, revision) {
 			continue
 		}
 
@@ -264,6 +268,13 @@ func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster
 		}
 		s.Services[i] = service
 	}
+}
+
+// wasTakenBack reports whether a user has already rolled a service back to its spec in a revision. It then does not run
+// with the stored values, which may be what has made it crash, and a rollback of the stack must not give it those.
+func wasTakenBack(snap *store.Snapshot, stack, name string, revision cluster.Revision) bool {
+	service, exists := findInStack(snap, stack, name)
+	return exists && transition.IsRollback(service) && hasSpecOf(snap, revision, &service.Spec)
 }
 
 // refreshSources gives the latest revision the files of a deploy that has changed no service. If a value was replaced by

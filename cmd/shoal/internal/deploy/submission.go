@@ -57,7 +57,7 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 		Warnings:      p.out.OwnWarnings(),
 	}
 	sub.Files, sub.Attachments = p.stack.Files()
-	sub.ExternalVolumes = p.stack.ExternalVolumes()
+	sub.ExternalVolumes, sub.Inline = p.stack.ExternalVolumes(), p.stack.Outline().ListInline(p.stack.Name)
 	sub.ShowLimitations = p.chooseShowLimitations()
 	if p.opts.preview().ID != "" { // the swarm makes its secrets
 		sub.Mark, sub.Secrets = p.opts.preview().Mark, nil

@@ -70,6 +70,19 @@ func (o Outline) SecretFiles(stack string) map[string]string {
 	return files
 }
 
+// ListInline returns the full names of the secrets and configs whose values are a variable or part of the files.
+func (o Outline) ListInline(stack string) (names []string) {
+	for _, section := range []string{"secrets", "configs"} {
+		for _, key := range o.Keys(section) {
+			if object := mappingAt(o.document, section, key); object["environment"] != nil || object["content"] != nil {
+				name, _ := object["name"].(string)
+				names = append(names, cmp.Or(name, stack+"_"+key))
+			}
+		}
+	}
+	return names
+}
+
 // SplitObjects returns the full names of the "secrets" or "configs" that a deploy creates, and whether the files also
 // declare an external one.
 func (o Outline) SplitObjects(stack, section string) (own []string, hasExternal bool) {

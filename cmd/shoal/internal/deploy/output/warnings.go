@@ -69,7 +69,12 @@ func (p *Printer) PrintFindings(findings []shoalapi.PlanFinding) {
 		p.warnings.mu.Lock()
 		p.warnings.ofSwarm = append(p.warnings.ofSwarm, daemon.Printable(unwrapWarning(f.Text)))
 		p.warnings.mu.Unlock()
+
+		isNew := !slices.Contains(p.Warnings(), daemon.Printable(unwrapWarning(f.Text)))
 		p.PrintWarnings([]string{f.Text})
+		if isNew && f.Remedy.Action != "" && f.Remedy.Text != "" { // the console has a button in its place
+			fmt.Fprintln(p.cli.Err(), progress.Wrap("  "+daemon.Printable(f.Remedy.Text), "  "))
+		}
 	}
 }
 

@@ -1296,6 +1296,7 @@ export interface VolumeRow {
   Epoch: number;
   Size: number;
   UsedBy?: string[] | null;
+  Services?: string[];
   Settings: VolumeSettings;
   Lost: boolean;
   MayWrite: boolean;
@@ -1308,7 +1309,6 @@ export interface VolumeRow {
   BackupNote?: string;
   EarlierPasswords?: EarlierPassword[];
   Stack: string;
-  Services?: string[];
 }
 
 export interface VolumeSettings {

@@ -77,6 +77,12 @@ function renderRemedy(remedy: Remedy, { stack, onChange, controls }: FindingsPro
           {remedy.Action === "rotate-secret" ? "Open the stack's secrets" : "Open the stack's variables"}
         </a>
       );
+    case "open-history":
+      return (
+        <a class="button" href={link("stack", target)} target="_blank">
+          Open the stack's history
+        </a>
+      );
     case "rollback-with-data":
       return <RollBackWithDataButton stack={target} />;
   }
@@ -89,7 +95,7 @@ function Finding({ finding: { Text, Severity, Remedy = {} }, of }: { finding: Pl
   return (
     <>
       <p>{Severity !== "note" && (Remedy.Text || Remedy.Allow) ? <strong>{text}</strong> : text}</p>
-      {Remedy.Text && !control && (
+      {Remedy.Text && !Remedy.Action && (
         <p class={Severity === "note" ? "muted" : ""}>
           <Prose text={capitalize(Remedy.Text)} />
         </p>
