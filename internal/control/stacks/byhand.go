@@ -119,7 +119,7 @@ func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge
 
 	request.IsStackStopped = isStackStopped(snap, sub.stack)
 	awaited, submitted := sub.specs().Awaited(), sub.Services
-	sub.Services, sub.lookups = nil, maps.Clone(sub.lookups) // another attempt needs them
+	sub.Services = nil
 	for _, service := range submitted {
 		name := service.Spec.Name
 		known := m.services[name]

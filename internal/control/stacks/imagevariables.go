@@ -68,7 +68,7 @@ func (d draft) takeBackImageVariables(ctx context.Context, sub *submission) erro
 
 	note := describeReturnOfVariables(changes, number)
 	if sub.cause.ReplacesData() {
-		sub.restoreNotes = append(slices.Clip(sub.restoreNotes), note)
+		sub.restoreNotes = append(sub.restoreNotes, note)
 	} else {
 		sub.report(check.UndoneChanges, "%s", note)
 	}

@@ -10,11 +10,13 @@ import (
 	"shoal.dev/shoal/internal/control/transition"
 )
 
-// deployPlan is what [draft.commit] writes for a submission. The submission holds the findings for its user.
+// deployPlan is what [draft.commit] writes for a submission.
 type deployPlan struct {
-	stack    *cluster.Stack
-	revision cluster.Revision
-	rollout  *cluster.Rollout
+	// completed is the submission with the specs that its services really get, and with the findings for its user.
+	completed *submission
+	stack     *cluster.Stack
+	revision  cluster.Revision
+	rollout   *cluster.Rollout
 	// settled has the changes that leave the rollout nothing to do.
 	settled []*cluster.ServiceChange
 	// adoptions lists the volumes on nodes that the swarm tracks from now on.
@@ -23,11 +25,11 @@ type deployPlan struct {
 	acceptsInputs bool
 }
 
-// plan decides what a submission does, from the cluster state before it and what registries and nodes have said. It
-// asks no other node, and writes only to rehearsal: a copy of before that has the submission's references.
+// planDeploy decides what a submission does, from the cluster state before it and what registries and nodes have said.
+// It asks no other node, and changes only rehearsal: a copy of before that has the submission's references.
 // The files in testdata/plans pin its results.
-func (s *submission) plan(ctx context.Context, before *store.Snapshot, rehearsal draft) (*deployPlan, error) {
-	prepared := rehearsal.snapshot()
+func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, rehearsal draft) (*deployPlan, error) {
+	s, prepared := given.clone(), rehearsal.snapshot()
 	s.whyMigrate = s.findReasonToMigrate(before)
 
 	// All checks judge the specs that the services really get, so those are complete first.
@@ -37,7 +39,7 @@ func (s *submission) plan(ctx context.Context, before *store.Snapshot, rehearsal
 	}
 
 	// The rehearsal checks the user's role. It precedes all findings that name what that role may not see.
-	p := &deployPlan{stack: loadStack(before, s.stack)}
+	p := &deployPlan{completed: s, stack: loadStack(before, s.stack)}
 	p.rollout, err = rehearsal.rehearse(ctx, s)
 	if err != nil {
 		return nil, s.offerPrune(s.explainToOperator(prepared, err))

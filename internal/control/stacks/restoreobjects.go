@@ -243,7 +243,6 @@ func (s savedObjects) restoreVariables(ctx context.Context, d draft, sub *submis
 
 	sub.undo = restored.UndoTo(old.VariableSet)
 	sub.undo.Unaccepted = record.Unaccepted
-	sub.Variables = new(*sub.Variables) // another attempt needs the revision's number
 	sub.Variables.Number = restored.Number
 
 	record.VariableSet = restored

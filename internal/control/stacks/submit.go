@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -74,6 +75,22 @@ type submission struct {
 	volumes volumeSearch
 
 	out shoalapi.Submitted
+}
+
+// clone returns a submission that may be completed without changing s.
+func (s *submission) clone() *submission {
+	c := *s
+	c.Services, c.lookups = slices.Clone(s.Services), maps.Clone(s.lookups)
+	for i, service := range c.Services {
+		c.Services[i].Spec = *cluster.CloneSpec(&service.Spec)
+	}
+	if s.Variables != nil {
+		c.Variables = new(*s.Variables)
+	}
+
+	c.out.Actions, c.out.Findings = slices.Clone(s.out.Actions), slices.Clone(s.out.Findings)
+	c.restoreNotes = slices.Clone(s.restoreNotes)
+	return &c
 }
 
 func (s *submission) act(format string, args ...any) {
@@ -185,11 +202,11 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 
 	var made *submission
 	id := once.RecordID(ctx)
-	err = c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
-		made = new(*sub) // each attempt starts anew
-		made.Services, made.out.ID = slices.Clone(sub.Services), id
-		made.out.Findings, made.caller = slices.Clone(sub.out.Findings), sub.describeCaller(d.snapshot())
-		return d.submit(ctx, made)
+	err = c.inOneGroup(ctx, func(ctx context.Context, d draft) (err error) {
+		attempt := sub.clone()
+		attempt.out.ID, attempt.caller = id, sub.describeCaller(d.snapshot())
+		made, err = d.submit(ctx, attempt)
+		return err
 	})
 	switch {
 	case err != nil:
@@ -277,24 +294,25 @@ func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*sh
 }
 
 // submit plans a submission, and writes all that it changes at once. In a dry run, that is all that it ever would.
-func (d draft) submit(ctx context.Context, sub *submission) error {
+// It returns [deployPlan.completed].
+func (d draft) submit(ctx context.Context, sub *submission) (*submission, error) {
 	before := d.snapshot()
 	if err := sub.checkNumber(before); err != nil {
-		return err
+		return nil, err
 	}
 	if err := sub.checkNotRestoring(before); err != nil {
-		return err
+		return nil, err
 	}
 	if err := sub.checkNewStops(before); err != nil {
-		return err
+		return nil, err
 	}
 	if err := d.settleOperations(sub); err != nil {
-		return err
+		return nil, err
 	}
 
 	// A spec refers to networks, secrets and configs by their IDs, so those are in the draft before the plan is made.
 	if err := d.storeReferences(ctx, sub); err != nil {
-		return err
+		return nil, err
 	}
 
 	// The services get their specs later, stage by stage. Only a dry run keeps the rehearsal, to list its changes.
@@ -303,11 +321,11 @@ func (d draft) submit(ctx context.Context, sub *submission) error {
 		rehearsal = d.onStore(d.m.Store.Fork())
 	}
 
-	p, err := sub.plan(ctx, before, rehearsal)
+	p, err := planDeploy(ctx, sub, before, rehearsal)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return d.commit(ctx, sub, before, p)
+	return p.completed, d.commit(ctx, before, p)
 }
 
 // storeReferences writes what the specs of a submission refer to: variables, networks, secrets and configs.
@@ -335,7 +353,8 @@ func (d draft) storeReferences(ctx context.Context, sub *submission) error {
 }
 
 // commit writes a plan. before is the state that it was made on.
-func (d draft) commit(ctx context.Context, sub *submission, before *store.Snapshot, p *deployPlan) error {
+func (d draft) commit(ctx context.Context, before *store.Snapshot, p *deployPlan) error {
+	sub := p.completed
 	if p.acceptsInputs { // the revision records who has accepted its files
 		d.put(func(tx *store.Tx) { sub.inputs.Accept(ctx, tx, sub.stack) })
 	}

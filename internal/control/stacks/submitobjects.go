@@ -81,8 +81,7 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 		return err
 	}
 
-	for i, s := range sub.Services {
-		sub.Services[i].Spec = *cluster.CloneSpec(&s.Spec)
+	for i := range sub.Services {
 		for _, r := range fileReferences(&sub.Services[i].Spec) {
 			// The service's write refuses one that is missing or hidden.
 			*r.id = cmp.Or(base[fileName{r.kind, r.name}], r.latest(snap).ID, r.name)

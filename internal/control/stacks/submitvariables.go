@@ -62,7 +62,6 @@ func (d draft) storeVariables(ctx context.Context, sub *submission) error {
 		return err
 	}
 
-	sub.Variables = new(*sub.Variables) // another attempt needs the client's number
 	sub.Variables.Number = changed.Number
 	sub.undo = changed.UndoTo(old.VariableSet)
 	sub.undo.Unaccepted = old.Unaccepted

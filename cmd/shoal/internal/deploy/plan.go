@@ -3,6 +3,8 @@ package deploy
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
@@ -23,10 +25,12 @@ type Planned struct {
 	review  review
 }
 
-// Plan completes a project with what only the client can make, and shows what would change. It changes no service.
+// Plan completes a project with what only the client can make, and shows what would change. It changes no service,
+// and leaves the given project as it is.
 func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 	defer func() { err = p.suggestPrune(p.cli.HideInError(err)) }() // it can quote a value
 
+	p = p.clone()
 	if err := checkExternalNetworks(ctx, p.cli, p.stack); err != nil {
 		return planned, err
 	}
@@ -48,6 +52,18 @@ func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 
 	review, err := p.reviewPlan(ctx, newConsent(p.opts, p.before))
 	return Planned{p, review}, err
+}
+
+// clone returns a project that [Plan] may complete without changing p.
+func (p Project) clone() Project {
+	p.stack, p.binds, p.notes = p.stack.Clone(), slices.Clone(p.binds), maps.Clone(p.notes)
+	p.pending.byService = maps.Clone(p.pending.byService)
+	for i, c := range p.binds {
+		if c.Filling != nil {
+			p.binds[i].Filling = new(*c.Filling)
+		}
+	}
+	return p
 }
 
 // runSecretCommands gives the secrets that come from a command their content, and then cleans all.

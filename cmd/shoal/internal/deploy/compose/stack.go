@@ -64,6 +64,21 @@ func (a *adapter) newStack(name string, cfg *types.Config) *Stack {
 	}
 }
 
+// Clone returns a stack whose services, secrets and builds may be changed without changing s.
+func (s *Stack) Clone() *Stack {
+	c := *s
+	c.Services, c.Secrets, c.adapter = slices.Clone(s.Services), slices.Clone(s.Secrets), new(*s.adapter)
+	for i, spec := range c.Services {
+		c.Services[i] = *cluster.CloneSpec(&spec)
+	}
+
+	c.adapter.builds = slices.Clone(s.adapter.builds)
+	for i, b := range c.adapter.builds {
+		c.adapter.builds[i] = new(*b)
+	}
+	return &c
+}
+
 // Edit changes the spec of a service, named as in the file.
 func (s *Stack) Edit(service string, edit func(*swarm.ServiceSpec)) {
 	for i := range s.Services {
