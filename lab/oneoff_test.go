@@ -74,6 +74,15 @@ func TestOneOff(t *testing.T) {
 	piped.readUntil("1000000")
 	piped.wantExit(7)
 
+	// All output reaches the client, and none the logs.
+	dump := tl.shoal(1, "service", "run", "web", "seq", "300000")
+	if lines := strings.Fields(dump); len(lines) != 300000 || lines[0] != "1" {
+		t.Errorf("got %d lines of output, want 300000", len(lines))
+	}
+	if logs := tl.shoal(1, "service", "logs", "web"); logs != "" {
+		t.Errorf("got the logs %.200q, want none", logs)
+	}
+
 	tl.startClient("service", "run", "--init=false", "web", "nothing").wantExit(127)
 
 	debug := tl.startClient("debug", "web.1", "sh", "-c", "cat /proc/1/environ; ls /proc/1/root/; exit 3")

@@ -82,6 +82,7 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 		side := cluster.Side{Kind: cluster.SideRun, ConsoleSize: command.ConsoleSize}
 		t := cluster.NewSideTask(inForce, side, id, m.Store.Now())
 		applyCommand(t.Spec.ContainerSpec, command)
+		t.Spec.LogDriver = &swarm.Driver{Name: "none"} // viewers read the logs, and `run env` prints the passwords
 		spec := &swarm.ServiceSpec{Annotations: s.Spec.Annotations, TaskTemplate: t.Spec}
 		if err := template.Check(spec); err != nil {
 			return invalidArgument("%s", err)

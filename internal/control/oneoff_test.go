@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/tasklog"
 )
 
 // newUpgradedStacks is newTwoStacks with a manager of this version.
@@ -46,6 +47,26 @@ func TestOneOffCommandNeedsTheRightToAShell(t *testing.T) {
 
 	w.wantActivity(w.anna, cluster.AuditQuery{Who: "anna"},
 		"anna run service shop_web command psql", "anna port-forward task shop_web.run port 5432")
+}
+
+func TestOneOffCommandIsNotLogged(t *testing.T) {
+	w := newUpgradedStacks(t)
+	w.want(w.deploy(w.root, "shop_web", `"TaskTemplate":{"LogDriver":{"Name":"syslog"}}`), "")
+	id, err := w.StartCommand(w.root, "shop_web", shoalapi.Command{Args: []string{"env"}})
+	w.want(err, "")
+
+	task, _ := store.Get[*cluster.Task](w.store.Snapshot(), id)
+	if got := task.Spec.LogDriver.Name; got != "none" {
+		t.Errorf("got the log driver %q, want none", got)
+	}
+
+	// A task whose log cannot be read would make `service logs` fail.
+	feed, err := w.Feed(w.anna, tasklog.LogTarget{Service: "shop_web"})
+	w.want(err, "")
+	defer feed.Close()
+	if tasks, _, err := feed.Next(t.Context()); err != nil || len(tasks) > 0 {
+		t.Errorf("got %d tasks with logs and %v, want none", len(tasks), err)
+	}
 }
 
 func TestOneOffCommandInAnotherVersionOfTheImage(t *testing.T) {

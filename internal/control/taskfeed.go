@@ -87,7 +87,8 @@ func (f *taskFeed) Next(ctx context.Context) (tasks []*cluster.Task, last bool, 
 	}
 
 	for t := range f.snap.AllTasksOf(f.serviceID) {
-		if f.view.Sees(f.snap, t) { // the service may have moved to another stack
+		// A one-off command has no log, and the service may have moved to another stack.
+		if !t.IsOneOff() && f.view.Sees(f.snap, t) {
 			tasks = append(tasks, t)
 		}
 	}

@@ -108,7 +108,7 @@ func useCommand(r *request) error {
 	return r.pass()
 }
 
-// attach records who types into a one-off command, since that may be a colleague's. Its output is in the logs anyway.
+// attach records who types into a one-off command, since that may be a colleague's.
 func attach(r *request) error {
 	found, err := r.enterCommand()
 	if err != nil {

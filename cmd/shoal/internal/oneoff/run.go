@@ -40,7 +40,8 @@ func extendRun(run *cobra.Command, dockerCLI command.Cli) {
 	run.Short = "Run a one-off command in a new task, or run a job now"
 	run.Long = `Run a command in a new task with the service's image, environment, secrets,
 networks and volumes, and exit with its exit code. The task does not receive
-traffic. If this client disconnects, the task is stopped after 30 seconds.
+traffic, and its output is not logged. If this client disconnects, the task is
+stopped after 30 seconds.
 
 Without a command or an option:
 ` + run.Long

@@ -245,7 +245,7 @@ func (s *session) followToEnd(api client.APIClient, id string) (code int, isWhol
 
 		if s.hasAttached() {
 			isWhole = false
-			fmt.Fprint(s.cli.Err(), "shoal: attaching again; 'shoal service logs' has what was printed meanwhile\r\n")
+			fmt.Fprint(s.cli.Err(), "shoal: attaching again; what was printed meanwhile is missing\r\n")
 			if !s.command.TTY {
 				input = nil // some input may be lost, so the command must not get the rest
 			}
