@@ -74,6 +74,68 @@ func TestSecondFactor(t *testing.T) {
 	phone.Press("Remove token ada", "Remove")
 	phone.See("Token ada is removed", "One-time join tokens that they made", "join tokens, which they read on")
 	auditPage(tl, phone, "what a token held")
+
+	phone.Visit("#/")
+	phone.Visit("#/settings")
+	phone.Press("Remove kim", "Remove")
+	phone.See("kim is the last admin")
+
+	phone.Visit("#/")
+	phone.Visit("#/settings")
+	phone.Press("Invite a person")
+	phone.Fill("Name", "anna")
+	phone.Fill("Roles", "operator:shop")
+	auditPage(tl, phone, "invitation form")
+	phone.Press("Create the link")
+	phone.See("Created the safe policy for shop")
+	auditPage(tl, phone, "invitation")
+
+	invitation = tl.shoal(1, "console", "user", "create", "--role", "visitor:shop", "vera")
+	link = tl.listenerURL(2) + regexp.MustCompile(`/#\S+`).FindString(invitation)
+	changeVisitorsAccount(tl, b.Open(t, link, browser.Options{}))
+}
+
+// changeVisitorsAccount accepts a visitor's invitation, changes her password, and spends all her recovery codes.
+func changeVisitorsAccount(tl *testLab, p *browser.Page) {
+	const first = "the first of two passwords"
+	p.Fill("Password", first)
+	p.Fill("Repeat the password", first)
+	p.Press("Save and sign in")
+
+	p.Press("Change password")
+	p.Fill("Current password", first)
+	p.Fill("New password", storyPassword)
+	p.Fill("Repeat the password", storyPassword)
+	p.Press("Save")
+	p.See("Your password is changed", "Your password alone is enough")
+	auditPage(tl, p, "visitor")
+
+	p.Press("Set up your second factor")
+	p.Fill("Current password", storyPassword)
+	p.Press("Continue")
+	_, codes := enrollSecondFactor(tl, p)
+	p.See("Unused recovery codes: 10")
+
+	// One request for each code stays within the limit for an address.
+	for _, code := range codes[1:] {
+		p.Eval(fmt.Sprintf(`(request => {
+			request.open("POST", "/auth/password", false);
+			request.send(JSON.stringify({Name: "vera", Password: %q, Code: %q}));
+			return request.responseText;
+		})(new XMLHttpRequest())`, storyPassword, code))
+	}
+	p.Press("Sign out")
+	p.SeeIn("h1", "Sign in")
+	p.Fill("Name", "vera")
+	p.Fill("Password", storyPassword)
+	p.Press("Sign in")
+	p.Fill("Authentication code", codes[0])
+	p.Press("Verify")
+
+	p.See("That was your last recovery code")
+	auditPage(tl, p, "last recovery code")
+	enrollSecondFactor(tl, p)
+	p.See("Unused recovery codes: 10")
 }
 
 func enterPassword(p *browser.Page) {

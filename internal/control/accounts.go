@@ -136,8 +136,31 @@ func (c *Control) editAccount(ctx context.Context, name string, edit func(*store
 			return invalidArgument("there are %d accounts, which is the limit: grant roles to groups", maxAccounts)
 		}
 
-		return edit(tx, new(*cmp.Or(old, &cluster.Account{ID: id})))
+		hadAdmin := hasAdminPerson(tx.Snapshot)
+		if err := edit(tx, new(*cmp.Or(old, &cluster.Account{ID: id}))); err != nil {
+			return err
+		}
+
+		// Whoever uses a manager's socket or a token can still appoint an admin afterwards.
+		who, _ := roles.PersonFrom(ctx)
+		if isSignedIn := who.Via == "password" || who.Via == "OIDC"; isSignedIn && hadAdmin && !hasAdminPerson(tx.Snapshot) {
+			return refusal("%s is the last admin who can sign in: give another person the role admin first", id)
+		}
+		return nil
 	})
+}
+
+// hasAdminPerson reports whether anybody can sign in to the console as an admin. An open invitation is not enough,
+// since it may expire unused.
+func hasAdminPerson(snap *store.Snapshot) bool {
+	hasProvider := snap.Console() != nil && snap.Console().Spec.OIDC.Issuer != ""
+	for a := range store.List[*cluster.Account](snap) {
+		isOfProvider := !a.IsUser() && !a.IsToken() && !a.IsPipeline()
+		if (a.PasswordHash != "" || (isOfProvider && hasProvider)) && roles.IsAdminAccount(snap, a.ID) {
+			return true
+		}
+	}
+	return false
 }
 
 func setGrants(a *cluster.Account, texts []string) (err error) {

@@ -98,7 +98,7 @@ func (c *Control) RecordEvent(ctx context.Context, event audit.Limited) error {
 
 // AllowShell checks that the person in ctx may open a shell in the task, and records that they did.
 func (c *Control) AllowShell(ctx context.Context, ref string) error {
-	return c.allowInside(ctx, ref, "shell", "")
+	return c.allowInside(ctx, ref, audit.ActionShell, "")
 }
 
 // allowInside checks the right to a shell in the task, and records the action for which it is used.

@@ -1,11 +1,14 @@
 package control_test
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -76,4 +79,63 @@ func TestRemovalListsTheTokensOfTokensThatHaveEnded(t *testing.T) {
 
 	w.wantReport("ada", w.changeAccount("ada"), nil, slices.Concat([]string{"shoal token rm NAME [a b]"},
 		leftByAnAdmin[2:])...)
+}
+
+func TestRemovalListsTheTasksInWhichTheyRanCommands(t *testing.T) {
+	w := newLeavers(t)
+	ci := w.signIn(cluster.Session{Name: "token:ci", Accounts: []string{"token:ci"}, Bearer: true}, "operator:shop")
+	start := func(id string, slot int) *cluster.Task {
+		task := &cluster.Task{ServiceName: "shop_web"}
+		task.ID, task.ServiceID, task.Slot, task.Status.State = id, "web", slot, swarm.TaskStateRunning
+		task.Labels = map[string]string{cluster.LabelStack: "shop"}
+		task.Spec.ContainerSpec = &swarm.ContainerSpec{Image: "web:1"}
+		writeChanges(t, w.store, store.Create(task))
+		return task
+	}
+	for i, id := range []string{"shell", "debugged", "replaced", "forwarded", "others"} {
+		start(id, i+1)
+	}
+
+	w.must(w.AllowShell(ci, "shell"))
+	w.must(w.AllowDebug(ci, "debugged", "busybox"))
+	w.must(w.AllowShell(ci, "replaced"))
+	w.must(w.AllowForward(ci, "forwarded", 80))
+	w.must(w.AllowShell(w.root, "others"))
+	replaced, _ := store.Get[*cluster.Task](w.store.Snapshot(), "replaced")
+	writeChanges(t, w.store, store.Delete(replaced))
+	start("successor", 3)
+
+	w.wantReport("token:ci", func() error { return w.RemoveToken(w.root, "ci") }, nil,
+		"shoal service update --force SERVICE [shop_web.1 shop_web.2]")
+}
+
+func TestLastAdminCannotLockHerselfOut(t *testing.T) {
+	w := newLeavers(t)
+	choosePassword := func(name string) {
+		a, _ := store.Get[*cluster.Account](w.store.Snapshot(), name)
+		a = cluster.ShallowCopy(a)
+		a.PasswordHash = "hash"
+		writeChanges(t, w.store, store.PutSpec(a))
+	}
+	anna := w.signIn(cluster.Session{Name: "anna", Accounts: []string{"anna"}}, "admin")
+	choosePassword("anna")
+
+	// Neither a token nor an open invitation lets anybody sign in.
+	w.signIn(cluster.Session{Name: "token:ci", Accounts: []string{"token:ci"}, Bearer: true}, "admin")
+	w.must(w.CreateUser(anna, cluster.AccountRequest{
+		Name:       "ben",
+		Roles:      []string{"admin"},
+		Invitation: cluster.HashToken("ben"),
+	}))
+
+	demotion := cluster.AccountRequest{Name: "anna", Roles: []string{"viewer"}}
+	for _, err := range []error{w.GrantRoles(anna, demotion), w.RemoveAccount(anna, demotion)} {
+		if !strings.Contains(fmt.Sprint(err), "anna is the last admin") {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	}
+
+	choosePassword("ben")
+	w.must(w.GrantRoles(anna, demotion))
+	w.must(w.RemoveAccount(w.root, cluster.AccountRequest{Name: "ben"})) // the socket needs no account
 }

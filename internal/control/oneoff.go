@@ -286,5 +286,5 @@ func (c *Control) AllowForward(ctx context.Context, task string, port uint16) er
 
 // AllowDebug checks that the person in ctx may open a shell in the task, and records that they run an image beside it.
 func (c *Control) AllowDebug(ctx context.Context, task, image string) error {
-	return c.allowInside(ctx, task, "debug", "image "+image)
+	return c.allowInside(ctx, task, audit.ActionDebug, "image "+image)
 }

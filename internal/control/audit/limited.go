@@ -13,6 +13,9 @@ const (
 	JoinToken cluster.Kind = "join-token"
 	// ActionRead is the action of the entries about reads of a key.
 	ActionRead = "read"
+	// ActionShell and ActionDebug are those of the entries about a command in a task, and a container beside one.
+	ActionShell = "shell"
+	ActionDebug = "debug"
 
 	// readInterval is how long one entry stands for a person's reads of a key. Docker's client and monitoring tools
 	// get the join tokens whenever they inspect the swarm.

@@ -38,6 +38,8 @@ func Describe(before, after *store.Snapshot, name string, now time.Time) shoalap
 	ended.add("Git deployments that they set up", "shoal stack follow --git URL STACK", listStopped(before, after, now))
 	left.add("Take over their Git deployments, which go on, or end them with 'shoal stack unfollow STACK'",
 		"shoal stack follow --git URL STACK", h.listRunning(after, now))
+	left.add("Replace the tasks in which they ran commands, which may go on", "shoal service update --force SERVICE",
+		h.listEnteredTasks(after))
 	left = append(left, disaster.ListOutsideCredentials(after, h.couldRead)...)
 	return shoalapi.Revocation{Ended: ended, Left: left}
 }
@@ -189,6 +191,25 @@ func (h holder) listRunning(snap *store.Snapshot, now time.Time) (stacks []strin
 		}
 	}
 	return stacks
+}
+
+// listEnteredTasks returns the running tasks in which the holder has opened a shell or a debug container. As in
+// Docker, such a command outlives its client, and may have started others. A one-off command ends with its client.
+func (h holder) listEnteredTasks(snap *store.Snapshot) (names []string) {
+	enteredAt := map[string]time.Time{} // the last time, by the task's name, which its successors have too
+	for a := range snap.AuditNewestFirst() {
+		isEntry := a.Action == audit.ActionShell || a.Action == audit.ActionDebug
+		if isEntry && enteredAt[a.Name].IsZero() && h.isNamed(a.Who) && h.loses(roles.Deploy, a.Stack) {
+			enteredAt[a.Name] = a.CreatedAt
+		}
+	}
+
+	for t := range store.List[*cluster.Task](snap) {
+		if at, ok := enteredAt[t.Name()]; ok && !t.CreatedAt.After(at) && !t.Ended() && !t.IsSide() {
+			names = append(names, t.Name())
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
 }
 
 // couldRead reports whether the holder could read the confidential part of a record, and no longer can. An operator

@@ -90,6 +90,16 @@ func (s *Server) checkSecondFactor(
 		s.attempts.takeBack(a.ID, client)
 	}
 
+	// Replacing a factor takes a code, so the last recovery code is spent only along with a new factor.
+	isLastCode := check.use == cluster.FactorRecoveryCode && len(check.factor.RecoveryCodes) == 0
+	if isLastCode && !form.Unenroll {
+		enrolls = true
+		if form.NewKey == "" {
+			check.response.Enrollment, err = newEnrollment(snap.Console().Spec.Host, a.ID)
+			return check, err
+		}
+	}
+
 	if enrolls {
 		check.use = cluster.FactorEnrolled
 		check.factor, check.response.RecoveryCodes, err = enroll(form.NewKey, form.NewCode, now)
@@ -198,8 +208,13 @@ func (s *Server) describeSecondFactor(_ http.ResponseWriter, r *http.Request, _ 
 	}
 
 	a, ok := store.Get[*cluster.Account](s.cfg.Store.Snapshot(), session.Name)
-	if !ok || session.OIDC || a.SecondFactor == nil {
+	if !ok || session.OIDC {
 		return wire.SecondFactorStatus{}, nil
 	}
-	return wire.SecondFactorStatus{Enrolled: true, RecoveryCodes: len(a.SecondFactor.RecoveryCodes)}, nil
+
+	status := wire.SecondFactorStatus{User: a.ID}
+	if a.SecondFactor != nil {
+		status.Enrolled, status.RecoveryCodes = true, len(a.SecondFactor.RecoveryCodes)
+	}
+	return status, nil
 }

@@ -151,7 +151,7 @@ func TestEnrollmentNeedsThePasswordAndACode(t *testing.T) {
 
 	form.NewKey, form.NewCode = offer.Key, b.codeOf(offer.Key, 0)
 	codes := b.step("/auth/password", form).RecoveryCodes
-	b.want(b.get("/auth/factor"), `{"Enrolled":true,"RecoveryCodes":10}`)
+	b.want(b.get("/auth/factor"), `{"User":"anna","Enrolled":true,"RecoveryCodes":10}`)
 	b.want(other.get("/auth/factor"), "401 ")
 	b.want(other.post("/auth/password", annaWith(form.NewCode)), "wrong or was used")
 
@@ -216,6 +216,39 @@ func TestACodeWorksOnce(t *testing.T) {
 	b.want(b.auditLog(), "start session anna: with a recovery code, 9 codes left\n"+
 		"refuse session anna: wrong second factor from 127.0.0.1\n"+
 		"start session anna: with a second factor\nstart session anna: with a new second factor\n")
+}
+
+func TestTheLastRecoveryCodeLeadsToANewFactor(t *testing.T) {
+	b, _, codes := newWorld(t).enrolled()
+	a, _ := store.Get[*cluster.Account](b.store.Snapshot(), "anna")
+	a = a.Clone().(*cluster.Account)
+	a.SecondFactor.RecoveryCodes = a.SecondFactor.RecoveryCodes[:1]
+	_, err := b.store.Update(t.Context(), func(tx *store.Tx) error {
+		tx.Write(store.PutSpec(a))
+		return nil
+	})
+	b.must(err)
+
+	// Whoever stops here keeps the code.
+	b = b.newBrowser()
+	b.want(b.post("/auth/password", annaWith(codes[0])), `200 {"Enrollment":`)
+	b.want(b.get("/api/x"), "401 ")
+
+	b.enroll("/auth/password", annaWith(codes[0]))
+	b.want(b.get("/auth/factor"), `"RecoveryCodes":10`)
+	b.want(b.post("/auth/password", annaWith(codes[0])), "wrong or was used")
+}
+
+func TestVisitorChangesHerPasswordAndFactor(t *testing.T) {
+	const chosen = "a shoal of herring"
+	b := newWorld(t).newUser("anna")
+	b.must(b.GrantRoles(t.Context(), account("anna", "visitor")))
+	b.want(b.get("/auth/factor"), `{"User":"anna","Enrolled":false`)
+
+	b.step("/auth/password", wire.SignInForm{Name: "anna", Password: password, NewPassword: chosen})
+	b.enroll("/auth/password", wire.SignInForm{Name: "anna", Password: chosen, Enroll: true})
+	b.want(b.get("/auth/factor"), `"Enrolled":true`)
+	b.want(b.get("/api/x"), "403 ")
 }
 
 func TestARightPasswordBuysNoGuessesAtTheCode(t *testing.T) {

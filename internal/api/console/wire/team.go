@@ -67,6 +67,7 @@ type Enrollment struct {
 
 // SecondFactorStatus describes a user's own second factor.
 type SecondFactorStatus struct {
+	User          string `json:",omitempty"` // empty for a person without a password
 	Enrolled      bool
 	RecoveryCodes int // how many are unused
 }

@@ -9,7 +9,7 @@ import { isVisitor, live, useStatus } from "./live";
 import { deferred, loadDeferred, openDeferred } from "./loader";
 import { OverviewPage } from "./pages/overview";
 import { Empty, Loaded, Page, Prose } from "./parts/basics";
-import { closeDialog, Overlays } from "./parts/dialog";
+import { closeDialog, Overlays, showToast } from "./parts/dialog";
 import { Banner, Sidebar } from "./parts/frame";
 import { link, navigate, route } from "./router";
 import "./theme";
@@ -59,6 +59,7 @@ function App() {
     return (
       <main class="entrance" tabIndex={-1}>
         <Loaded from={modules}>{({ SignInPage }) => <SignInPage />}</Loaded>
+        <Overlays />
       </main>
     );
   }
@@ -99,7 +100,15 @@ function arriveFromSite() {
   navigate(location.pathname + page, "replaceState");
 }
 
+/** Shows the confirmation of a change that has loaded the page anew. */
+function showConfirmation() {
+  const text = sessionStorage.getItem("confirmation");
+  sessionStorage.removeItem("confirmation");
+  if (text) showToast(text);
+}
+
 arriveFromSite();
+showConfirmation();
 addEventListener("hashchange", redeemKey);
 listenForKeys(openPalette, openKeyHelp);
 redeemKey().then(() => render(<App />, document.getElementById("app")!));

@@ -1,15 +1,14 @@
-import { asFailure, get, post, useLoaded } from "../api";
+import { asFailure, post } from "../api";
 import { useCell } from "../cell";
 import { shortcuts } from "../keys";
 import { useStatus } from "../live";
-import { ErrorNotice, Page, Section } from "../parts/basics";
-import { Dialog, DialogButton, openDialog, showToast } from "../parts/dialog";
+import { PasswordButton, SecondFactor } from "../parts/account";
+import { Page, Section } from "../parts/basics";
+import { openDialog, showToast } from "../parts/dialog";
 import { KeyHelp } from "../parts/palette";
 import { People } from "../parts/people";
-import { PasswordForm, reloadAt } from "../parts/secondfactor";
+import { reloadAt } from "../parts/secondfactor";
 import { theme } from "../theme";
-import type { SecondFactorStatus, SignInForm } from "../wire";
-import { CurrentPasswordField, PasswordDialog } from "./signin";
 
 const themes = { system: "System", light: "Light", dark: "Dark" };
 
@@ -44,43 +43,6 @@ function Preferences() {
   );
 }
 
-function SecondFactorButton({ text, title, form }: { text: string; title: string; form: SignInForm }) {
-  return (
-    <DialogButton text={text} label={title}>
-      <Dialog title={title}>
-        <PasswordForm step="password" verb="Continue" read={(values) => ({ ...form, ...values })}>
-          <CurrentPasswordField />
-          <p class="muted">This change signs you out in all other browsers.</p>
-        </PasswordForm>
-      </Dialog>
-    </DialogButton>
-  );
-}
-
-function SecondFactor({ user }: { user: string }) {
-  const { data, error } = useLoaded(() => get<SecondFactorStatus>("../auth/factor"));
-  const button = (text: string, form: SignInForm) => (
-    <SecondFactorButton text={text} title={text + " your second factor"} form={{ Name: user, ...form }} />
-  );
-
-  return (
-    <Section title="Two-factor authentication">
-      <ErrorNotice error={error} />
-      {data && (
-        <div class="card padded heading">
-          {data.Enrolled
-            ? `On. Unused recovery codes: ${data.RecoveryCodes}. To get new codes, replace the factor.`
-            : "Off. Your password alone is enough to sign in."}
-          <div class="controls">
-            {button(data.Enrolled ? "Replace" : "Set up", { Enroll: true })}
-            {data.Enrolled && button("Remove", { Unenroll: true })}
-          </div>
-        </div>
-      )}
-    </Section>
-  );
-}
-
 const signOut = () =>
   post("../auth/logout").then(
     () => reloadAt("#/"),
@@ -95,11 +57,7 @@ export function SettingsPage() {
       summary={status?.User && `You are ${status.User} (${status.Roles})`}
       actions={
         <>
-          {status?.HasPassword && (
-            <DialogButton text="Change password">
-              <PasswordDialog user={status.User} />
-            </DialogButton>
-          )}
+          {status?.HasPassword && <PasswordButton user={status.User} />}
           {status?.User && <button onClick={signOut}>Sign out</button>}
         </>
       }

@@ -1,10 +1,10 @@
 // The way into a team's console. Under `shoal console` there is none but a new link.
 
-import { Failure, get, post, useLoaded } from "../api";
+import { get, post, useLoaded } from "../api";
 import { useCell } from "../cell";
 import { isVisitor, live } from "../live";
+import { NewPasswordFields, readNewPassword } from "../parts/account";
 import { Empty, Loaded, Notice, Page } from "../parts/basics";
-import { Dialog } from "../parts/dialog";
 import { Field, type Values } from "../parts/form";
 import { PasswordForm, RecoveryCodesPage } from "../parts/secondfactor";
 import { route } from "../router";
@@ -12,45 +12,6 @@ import type { SignInForm, SignInOptions } from "../wire";
 import { ConfirmLogin } from "./confirm";
 import { hasDrafts } from "./edit";
 import { enterSite, SiteHint, SiteRefusal, VisitorPage } from "./visit";
-
-function NewPasswordFields({ label }: { label: string }) {
-  return (
-    <>
-      <Field
-        label={label}
-        hint="At least 15 characters. A few random words will do."
-        name="Chosen"
-        type="password"
-        autocomplete="new-password"
-        required
-      />
-      <Field label="Repeat the password" name="Repeated" type="password" autocomplete="new-password" required />
-    </>
-  );
-}
-
-function readNewPassword({ Chosen, Repeated }: Values): string {
-  if (Chosen !== Repeated) throw new Failure("The passwords do not match.");
-  return Chosen;
-}
-
-export function CurrentPasswordField() {
-  return <Field label="Current password" name="Password" type="password" autocomplete="current-password" required />;
-}
-
-export function PasswordDialog({ user }: { user: string }) {
-  const read = (values: Values) => ({ Name: user, Password: values.Password, NewPassword: readNewPassword(values) });
-
-  return (
-    <Dialog title="Change your password">
-      <PasswordForm step="password" verb="Save" read={read}>
-        <CurrentPasswordField />
-        <NewPasswordFields label="New password" />
-        <p class="muted">This signs you out in all other browsers.</p>
-      </PasswordForm>
-    </Dialog>
-  );
-}
 
 function Invitation({ secret }: { secret: string }) {
   const invited = useLoaded(() => post<SignInForm>("../auth/invitation", { Key: secret }));

@@ -1,8 +1,9 @@
 // The pages of a person who has come for a site, and not for the console.
 
-import { post } from "../api";
+import { get, post, useLoaded } from "../api";
+import { PasswordButton, SecondFactor } from "../parts/account";
 import { Notice, Page } from "../parts/basics";
-import type { SiteEntry } from "../wire";
+import type { SecondFactorStatus, SiteEntry } from "../wire";
 
 /** Returns the parameters that a site's reverse proxy has sent along, which follow #site= in the address. */
 const siteParameters = () => location.hash.slice("#site=".length);
@@ -50,12 +51,17 @@ export function SiteRefusal({ message }: { message: string }) {
 
 /** Takes the console's place for a person whose only role is visitor. */
 export function VisitorPage() {
+  const user = useLoaded(() => get<SecondFactorStatus>("../auth/factor")).data?.User;
   return (
     <Page title="You are signed in">
       <div class="card padded column">
         <p>Open the address of a site that you were invited to. Your role does not include the console.</p>
-        <SignOutButton />
+        <div class="controls">
+          {user && <PasswordButton user={user} />}
+          <SignOutButton />
+        </div>
       </div>
+      {user && <SecondFactor user={user} />}
     </Page>
   );
 }

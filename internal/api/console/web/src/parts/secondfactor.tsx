@@ -8,10 +8,11 @@ import { type Children, Command, CopyButton, Notice, Page } from "./basics";
 import { Field, Form, type Values } from "./form";
 
 /** The recovery codes that have just been made, and the address that the user was on the way to. */
-let issued: { codes: string[]; address: string } | undefined;
+let issued: { codes: string[]; address: string; confirmation?: string } | undefined;
 
 /** Loads the page anew, so that nothing of the previous session stays. */
-export function reloadAt(address: string) {
+export function reloadAt(address: string, confirmation?: string) {
+  if (confirmation) sessionStorage.setItem("confirmation", confirmation); // main.tsx shows it
   history.replaceState(null, "", address);
   location.reload();
 }
@@ -48,11 +49,13 @@ interface PasswordFormProps {
   read: (values: Values) => SignInForm;
   /** Where to go afterwards, if not to the current page. */
   address?: string;
+  /** What to tell the user there. */
+  confirmation?: string;
   children: Children;
 }
 
 /** A form with a password. If the server asks for a second factor, it asks the user and repeats the request. */
-export function PasswordForm({ step, verb, danger, read, address, children }: PasswordFormProps) {
+export function PasswordForm({ step, verb, danger, read, address, confirmation, children }: PasswordFormProps) {
   const [pending, setPending] = useState<{ form: SignInForm; asked: SignInResponse }>();
   const fields = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => fields.current?.querySelector("input")?.focus({ preventScroll: true }), [pending]);
@@ -61,10 +64,10 @@ export function PasswordForm({ step, verb, danger, read, address, children }: Pa
     const destination = address ?? location.hash;
     const response = await post<SignInResponse>("../auth/" + step, form);
     if (response.NeedsCode || response.Enrollment) return setPending({ form, asked: response });
-    if (!response.RecoveryCodes) return reloadAt(destination);
+    if (!response.RecoveryCodes) return reloadAt(destination, confirmation);
 
     // The codes get a page of their own, because the change of session closes this form.
-    issued = { codes: response.RecoveryCodes, address: destination };
+    issued = { codes: response.RecoveryCodes, address: destination, confirmation };
     navigate("#recovery=", "replaceState");
   }
 
@@ -81,6 +84,7 @@ export function PasswordForm({ step, verb, danger, read, address, children }: Pa
   return (
     <Form key="code" verb="Verify" onSubmit={repeat}>
       <div class="column" ref={fields}>
+        {pending.form.Code && <Notice tone="warning">That was your last recovery code, so you need a new key.</Notice>}
         {Enrollment && <EnrollmentFields {...Enrollment} />}
         {NeedsCode && <CodeField label={Enrollment ? "Code for the old key" : "Authentication code"} />}
       </div>
@@ -92,7 +96,7 @@ export function RecoveryCodesPage() {
   useLayoutEffect(() => void (issued || reloadAt("#/")), []); // a reload has lost the codes
   if (!issued) return null;
 
-  const { codes, address } = issued;
+  const { codes, address, confirmation } = issued;
   return (
     <Page title="Save your recovery codes">
       <Notice tone="good">Two-factor authentication is on.</Notice>
@@ -107,7 +111,7 @@ export function RecoveryCodesPage() {
         </ul>
         <div class="controls end">
           <CopyButton text={codes.join("\n")} />
-          <button class="primary" onClick={() => reloadAt(address)}>
+          <button class="primary" onClick={() => reloadAt(address, confirmation)}>
             I have saved them
           </button>
         </div>
