@@ -54,7 +54,8 @@ func prepareFollowing(ctx context.Context, tb *testbed, _ *Report) error {
 		}
 
 		url := fmt.Sprintf("ssh://git@%s/%s#main", l.Addr(), stack)
-		_, err := tb.lab.Shoal(ctx, tb.base+1, "stack", "follow", "-d", "--git", url, "--secret", "git", stack)
+		_, err := tb.lab.Shoal(ctx, tb.base+1, "stack", "follow", "--safe-policy=false", "-d", "--git", url,
+			"--secret", "git", stack)
 		if err != nil {
 			return err
 		}

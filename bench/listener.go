@@ -97,7 +97,8 @@ func (tb *testbed) openWays(ctx context.Context, run int) ([]way, error) {
 
 	for _, version := range []int{1, 2} {
 		name := fmt.Sprintf("run%d-http%d", run, version)
-		token, err := tb.lab.Shoal(ctx, tb.base+1, "token", "create", "--role", "operator:shop", name)
+		token, err := tb.lab.Shoal(ctx, tb.base+1, "token", "create", "--safe-policy=false", "--role",
+			"operator:shop", name)
 		if err != nil {
 			return nil, err
 		}

@@ -230,7 +230,8 @@ func (p *sharedProject) tryEveryWay() {
 // deployFromGit has the swarm deploy a new commit that does not touch the stack's files.
 func (p *sharedProject) deployFromGit() (string, error) {
 	p.commit("shop", "Explain", map[string]string{"README.md": fmt.Sprint(p.rng.Uint64())})
-	return p.runIn(".", "", "stack", "follow", "--git", p.url+"shop", "--ca", p.caFile, "--secret", "shop_git", "shop")
+	return p.runIn(".", "", "stack", "follow", "--safe-policy=false", "--git", p.url+"shop", "--ca", p.caFile,
+		"--secret", "shop_git", "shop")
 }
 
 // deployFromConsole opens the stack's editor, adds a comment, and confirms the plan.

@@ -33,7 +33,7 @@ func (p *sharedProject) addMember(name, role string) teamMember {
 	m.browser.Transport.(*http.Transport).TLSClientConfig = &tls.Config{InsecureSkipVerify: true} // self-signed
 	m.browser.Jar, _ = cookiejar.New(nil)
 
-	invitation := p.shoal(p.manager, "console", "user", "create", name, "--role", role)
+	invitation := p.shoal(p.manager, "console", "user", "create", "--safe-policy=false", name, "--role", role)
 	_, key, _ := strings.Cut(invitation, "#invite=")
 	p.signIn(m, "/auth/accept", map[string]any{"Key": strings.Fields(key)[0], "Password": storyPassword})
 	return m

@@ -184,7 +184,8 @@ func TestFollowGit(t *testing.T) {
 		"pages/a":       "apples",
 	})
 	url := "root@" + fl.Host(3).Addr + ":" + filepath.Join(fl.server.Dir, "shop") + "#main"
-	out := fl.shoal(2, "stack", "follow", "--git", url, "--secret", "shop_git", "--hook-secret", "shop_hook", "shop")
+	out := fl.shoal(2, "stack", "follow", "--safe-policy=false", "--git", url, "--secret", "shop_git",
+		"--hook-secret", "shop_hook", "shop")
 	t.Log(out)
 	for _, want := range []string{fingerprint, first + " Open the shop", "Revision 1 is live", "/hooks/shop"} {
 		if !strings.Contains(out, want) {
@@ -232,7 +233,8 @@ func TestFollowGitStaysInside(t *testing.T) {
 
 	const web = "services: {web: {image: 'hello:1', stop_grace_period: 0s, deploy: {replicas: 0}, %s}}\n%s"
 	const usesSecret = "secrets: [s]"
-	follow := []string{"stack", "follow", "--git", fl.url + "shop", "--secret", "shop_git", "-f", "deploy", "shop"}
+	follow := []string{"stack", "follow", "--safe-policy=false", "--git", fl.url + "shop", "--secret",
+		"shop_git", "-f", "deploy", "shop"}
 	fl.commit("shop", "Begin", map[string]string{
 		"compose.yaml":        "services: {other: {image: 'hello:1'}}",
 		"deploy/compose.yaml": fmt.Sprintf(web, `environment: ["SEEN=$PATH$HOME$SHOAL_HOST$DOCKER_HOST$OWN"]`, ""),
@@ -292,7 +294,8 @@ func TestFollowGitOutlastsTheLeader(t *testing.T) {
 
 	leader := fl.waitLeader(1, time.Minute)
 	other := leader%3 + 1
-	fl.shoal(other, "stack", "follow", "-d", "--git", fl.url+"shop", "--secret", "shop_git", "--ca", fl.caFile, "shop")
+	fl.shoal(other, "stack", "follow", "--safe-policy=false", "-d", "--git", fl.url+"shop", "--secret",
+		"shop_git", "--ca", fl.caFile, "shop")
 	fl.waitPrints(other, "stack following shop", "Open the shop", "deploying")
 	fl.check(fl.Kill(t.Context(), leader))
 

@@ -35,7 +35,8 @@ func TestFollowGitKeepsLogs(t *testing.T) {
 		"Dockerfile":   "FROM busybox\nARG PASSWORD\nRUN echo cause $((6*7)) $PASSWORD; seq 9000; echo $PASSWORD; false\n",
 	})
 	fl.wantRefusal(2, []string{"stack history --log " + broken},
-		"stack", "follow", "--git", fl.url+"shop", "--secret", "shop_git", "--ca", fl.caFile, "shop")
+		"stack", "follow", "--safe-policy=false", "--git", fl.url+"shop", "--secret", "shop_git", "--ca",
+		fl.caFile, "shop")
 
 	fl.commit("shop", "Fix it", map[string]string{
 		"compose.yaml": "services: {web: {image: 'hello:1', deploy: {replicas: 0}}}",

@@ -27,7 +27,8 @@ func TestFollowGitWithCanaries(t *testing.T) {
 	}
 
 	commit(1)
-	fl.shoal(1, "stack", "follow", "--git", fl.url+"shop", "--ca", fl.caFile, "--secret", "shop_git",
+	fl.shoal(1, "stack", "follow", "--safe-policy=false", "--git", fl.url+"shop", "--ca", fl.caFile,
+		"--secret", "shop_git",
 		"--hook-secret", "shop_hook", "shop")
 
 	good := commit(2)

@@ -29,7 +29,8 @@ func TestFollowGitKeepsToTheGuards(t *testing.T) {
 		{"--allow unbuilt", "failed", "--allow empty-values"},
 		{"--build --allow empty-values", "deployed", "Warning: shop_web loses the value of PW"},
 	} {
-		follow := []string{"stack", "follow", "-d", "--git", fl.url + "shop", "--ca", fl.caFile, "--secret", "shop_git"}
+		follow := []string{"stack", "follow", "--safe-policy=false", "-d", "--git", fl.url + "shop", "--ca",
+			fl.caFile, "--secret", "shop_git"}
 		fl.shoal(1, append(follow, strings.Fields(c.flags+" shop")...)...)
 		fl.waitPrints(1, "stack following shop", "State: "+c.state, c.says, "PASSWORD is not set")
 	}
@@ -50,7 +51,8 @@ services:
 	fl.shoal(1, "deploy", "-p", "shop", "-f", fl.writeFile("compose.yaml", first), "--profile", "prod")
 
 	fl.commit("shop", "Release", map[string]string{"compose.yaml": first})
-	fl.shoal(1, "stack", "follow", "--git", fl.url+"shop", "--ca", fl.caFile, "--secret", "shop_git",
+	fl.shoal(1, "stack", "follow", "--safe-policy=false", "--git", fl.url+"shop", "--ca", fl.caFile,
+		"--secret", "shop_git",
 		"--profile", "always", "shop")
 	fl.waitPrints(1, "stack following shop", "commits neither update nor remove", "shop_proxy")
 
@@ -88,7 +90,8 @@ func TestFollowAMonorepo(t *testing.T) {
 	fl.check(err)
 
 	url := strings.Replace(fl.url, "//", "//acme@", 1) + "all"
-	follow := []string{"stack", "follow", "-d", "--git", url, "--ca", fl.caFile, "--secret", "for-all", "shop"}
+	follow := []string{"stack", "follow", "--safe-policy=false", "-d", "--git", url, "--ca", fl.caFile,
+		"--secret", "for-all", "shop"}
 	fl.shoal(1, follow...)
 	fl.waitPrints(1, "stack following shop", "State: failed", "--allow submodules")
 

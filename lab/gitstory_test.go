@@ -80,7 +80,8 @@ func (s *gitStory) look(step string) {
 }
 
 func (s *gitStory) signIn(name, role string) {
-	_, key, _ := strings.Cut(s.pl.shoal(1, "console", "user", "create", "--role", role, name), "#")
+	_, key, _ := strings.Cut(s.pl.shoal(1, "console", "user", "create", "--safe-policy=false", "--role", role,
+		name), "#")
 	s.Page = s.chromium.Open(s.pl.t, s.pl.listenerURL(1)+"/#"+key, browser.Options{})
 	s.Fill("Password", storyPassword)
 	s.Fill("Repeat the password", storyPassword)

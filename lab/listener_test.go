@@ -14,7 +14,7 @@ import (
 func (tl *testLab) createToken(n int, name, role string) string {
 	tl.t.Helper()
 	tl.shoal(n, "console", "serve", "--self-signed")
-	return tl.shoal(n, "token", "create", "--role", role, name)
+	return tl.shoal(n, "token", "create", "--safe-policy=false", "--role", role, name)
 }
 
 func (tl *testLab) listenerAddress(n int) string { return net.JoinHostPort(tl.Host(n).Addr, "8443") }

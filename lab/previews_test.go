@@ -240,7 +240,8 @@ func TestPreviewsOfBranches(t *testing.T) {
 	}
 
 	pl.createSecret("cafe", "cafe_git", gitToken)
-	pl.shoal(2, "stack", "follow", "-d", "--git", pl.url+"cafe#main", "--secret", "cafe_git", "--ca", pl.caFile,
+	pl.shoal(2, "stack", "follow", "--safe-policy=false", "-d", "--git", pl.url+"cafe#main", "--secret",
+		"cafe_git", "--ca", pl.caFile,
 		"--previews", "feature/*", "--with-data", "cafe")
 	pl.waitPage("kim:sesame@web-feature-likes"+previewDomain, scrubbedSecret)
 	pl.waitPrints(2, "stack following cafe--feature-unique", "State: failed", "could not create unique index")

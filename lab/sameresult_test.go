@@ -205,7 +205,8 @@ func (c gitClient) deploy(file string) error {
 	}
 
 	c.createSecret("shop", "shop_git", gitToken)
-	_, err := c.run("stack", "follow", "--git", c.url+"shop", "--ca", c.caFile, "--secret", "shop_git", "shop")
+	_, err := c.run("stack", "follow", "--safe-policy=false", "--git", c.url+"shop", "--ca", c.caFile,
+		"--secret", "shop_git", "shop")
 	return err
 }
 
@@ -220,7 +221,8 @@ func signInToConsole(fl followLab, name, role string) consoleClient {
 	c.http.Transport.(*http.Transport).TLSClientConfig = &tls.Config{InsecureSkipVerify: true}
 	c.http.Jar, _ = cookiejar.New(nil) // it has no options that could be wrong
 
-	_, key, _ := strings.Cut(fl.shoal(1, "console", "user", "create", "--role", role, name), "#invite=")
+	_, key, _ := strings.Cut(fl.shoal(1, "console", "user", "create", "--safe-policy=false", "--role", role,
+		name), "#invite=")
 	fl.check(c.post("/auth/accept", wire.SignInForm{Key: key, Password: "a long walk by the shoal"}, nil))
 	return c
 }

@@ -120,7 +120,7 @@ func signInPipelines(tl *testLab, pin string) {
 
 // signInByBrowser has the terminal at the first manager, and the browser at the second.
 func signInByBrowser(tl *testLab, pin string) {
-	invitation := tl.shoal(1, "console", "user", "create", "--role", "operator:shop", "anna")
+	invitation := tl.shoal(1, "console", "user", "create", "--safe-policy=false", "--role", "operator:shop", "anna")
 	atSecond := func(text string) string { return tl.listenerURL(2) + regexp.MustCompile(`/#\S+`).FindString(text) }
 
 	laptop := tl.newOutsider("BROWSER=none") // without a PATH, it finds no program to open the link

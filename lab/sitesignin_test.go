@@ -75,7 +75,8 @@ func (s shopLab) run(name string, test func(shopLab)) {
 
 // invite returns a new browser in which a new user has chosen a password.
 func (s shopLab) invite(name, role string) *browser.Page {
-	p := s.browser.Open(s.t, s.shoal(1, "console", "user", "create", "--role", role, name), browser.Options{})
+	p := s.browser.Open(s.t, s.shoal(1, "console", "user", "create", "--safe-policy=false", "--role", role,
+		name), browser.Options{})
 	p.Fill("Password", storyPassword)
 	p.Fill("Repeat the password", storyPassword)
 	p.Press("Save and sign in")

@@ -109,7 +109,8 @@ func TestConsoleStoriesTeam(t *testing.T) {
 	tl.createSwarm(3, 3)
 	el := tl.enableEdge(1)
 	tl.shoal(2, "console", "serve", "--host", consoleHost)
-	_, key, _ := strings.Cut(tl.shoal(2, "console", "user", "create", "anna", "--role", "operator:shop"), "#invite=")
+	_, key, _ := strings.Cut(tl.shoal(2, "console", "user", "create", "--safe-policy=false", "anna", "--role",
+		"operator:shop"), "#invite=")
 
 	jar, _ := cookiejar.New(nil)
 	anna, elsewhere := el.colleagueAt(2, jar), el.colleagueAt(3, jar)

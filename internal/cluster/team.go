@@ -211,6 +211,9 @@ type AccountRequest struct {
 	// Invitation is the [HashToken] of a key that the caller chose, so that a repeated request has the same result.
 	Invitation string   `json:",omitempty"`
 	CI         *CITrust `json:",omitempty"`
+	// SafePolicy says whether the stacks that the roles deploy get the safe policy, if they have none. If it is unset,
+	// a new stack gets that policy with its first operator.
+	SafePolicy *bool `json:",omitempty"`
 }
 
 // SignIn asks the leader for a session, for a person whom a manager has identified.

@@ -87,6 +87,9 @@ type TokenRequest struct {
 	// SessionID is the [Token.SessionID] of a secret that the caller chose, and that the swarm never learns.
 	SessionID string
 	Lifetime  time.Duration
+	// SafePolicy says whether the stacks that the roles deploy get the safe policy, if they have none. If it is unset,
+	// a new stack gets that policy with its first operator.
+	SafePolicy *bool `json:",omitempty"`
 }
 
 // TokenStatus describes a token without its secret.

@@ -30,7 +30,7 @@ func (c *Control) CreateUser(ctx context.Context, r cluster.AccountRequest) erro
 			return errdefs.ErrAlreadyExists.WithMessage(fmt.Sprintf(
 				"user %s exists already: for a new link, run 'shoal console user reset %[1]s'", a.ID))
 		}
-		if err := setGrants(a, r.Roles); err != nil {
+		if err := setGrants(tx, a, r.Roles, r.SafePolicy); err != nil {
 			return err
 		}
 		return c.invite(ctx, tx, a, r.Invitation)
@@ -60,7 +60,7 @@ func (c *Control) GrantRoles(ctx context.Context, r cluster.AccountRequest) erro
 			return errdefs.ErrNotFound.WithMessage(fmt.Sprintf(
 				"user %s not found: run 'shoal console user create', or name group:GROUP or mail:ADDRESS", a.ID))
 		}
-		if err := setGrants(a, r.Roles); err != nil {
+		if err := setGrants(tx, a, r.Roles, r.SafePolicy); err != nil {
 			return err
 		}
 		if a.Version.Index == 0 || (r.CI != nil && !r.CI.Equal(a.CI)) {
@@ -143,7 +143,8 @@ func (c *Control) editAccount(ctx context.Context, name string, edit func(*store
 
 		// Whoever uses a manager's socket or a token can still appoint an admin afterwards.
 		who, _ := roles.PersonFrom(ctx)
-		if isSignedIn := who.Via == "password" || who.Via == "OIDC"; isSignedIn && hadAdmin && !hasAdminPerson(tx.Snapshot) {
+		isSignedIn := who.Via == "password" || who.Via == "OIDC"
+		if isSignedIn && hadAdmin && !hasAdminPerson(tx.Snapshot) {
 			return refusal("%s is the last admin who can sign in: give another person the role admin first", id)
 		}
 		return nil
@@ -163,12 +164,16 @@ func hasAdminPerson(snap *store.Snapshot) bool {
 	return false
 }
 
-func setGrants(a *cluster.Account, texts []string) (err error) {
+// setGrants gives an account that is yet to be written its roles, and their stacks the safe policy.
+func setGrants(tx *store.Tx, a *cluster.Account, texts []string, safePolicy *bool) (err error) {
 	a.Grants, err = cluster.ParseGrants(texts...)
-	if err == nil && len(a.Grants) == 0 {
+	if err != nil {
+		return err
+	}
+	if len(a.Grants) == 0 {
 		return invalidArgument("%s needs a role: viewer, operator or admin; for one stack, operator:STACK", a.ID)
 	}
-	return err
+	return AddSafePolicies(tx, a.Grants, safePolicy)
 }
 
 func (c *Control) invite(ctx context.Context, tx *store.Tx, a *cluster.Account, invitation string) error {

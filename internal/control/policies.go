@@ -64,13 +64,17 @@ func (c *Control) PutPolicy(ctx context.Context, req shoalapi.PolicyRequest) err
 			tx.Write(store.PutSpec(&cluster.Policy{Meta: old.Meta, Spec: spec}))
 			return nil
 		}
-		if err := checkRoom[*cluster.Policy](tx, "policies", maxPolicies); err != nil {
-			return err
-		}
-
-		tx.Write(store.Create(&cluster.Policy{Spec: spec}))
-		return nil
+		return createPolicy(tx, spec)
 	})
+}
+
+func createPolicy(tx *store.Tx, spec cluster.PolicySpec) error {
+	if err := checkRoom[*cluster.Policy](tx, "policies", maxPolicies); err != nil {
+		return err
+	}
+
+	tx.Write(store.Create(&cluster.Policy{Spec: spec}))
+	return nil
 }
 
 // RemovePolicy removes the policy with the pattern. Services keep its settings until their next update.

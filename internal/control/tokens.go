@@ -38,7 +38,7 @@ func (c *Control) CreateToken(ctx context.Context, r cluster.TokenRequest) error
 		if err := requireListenerAPI(tx); err != nil {
 			return err
 		}
-		if err := setGrants(a, r.Roles); err != nil {
+		if err := setGrants(tx, a, r.Roles, r.SafePolicy); err != nil {
 			return err
 		}
 		if _, taken := store.Get[*cluster.Session](tx.Snapshot, r.SessionID); taken {

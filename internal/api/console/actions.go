@@ -76,7 +76,7 @@ func allActions() map[string]action {
 		"end-maintenance":   {roles.Operate, findStack, endMaintenance, direct},
 
 		"change-variables":    {roles.Deploy, findStack, changeVariables, previewed},
-		"create-from-git":     {roles.Deploy, findStack, createFromGit, direct},
+		"create-from-git":     {roles.Deploy, findStack, withSafePolicy(createFromGit), direct},
 		"change-git-settings": {roles.Deploy, findStack, changeGitSettings, direct},
 		"disconnect-git":      {roles.Deploy, findStack, disconnectGit, direct},
 		"sync-stack":          {roles.Deploy, findStack, syncStack, direct},
@@ -91,9 +91,9 @@ func allActions() map[string]action {
 		"activate": {roles.Administer, findNode, activateNode, previewed},
 		"label":    {roles.Administer, findNode, labelNode, previewed},
 
-		"invite": {roles.Administer, findAccount, invite(shoalapi.PathTeamCreate), direct},
+		"invite": {roles.Administer, findAccount, withSafePolicy(invite(shoalapi.PathTeamCreate)), direct},
 		"reset":  {roles.Administer, findAccount, invite(shoalapi.PathTeamReset), direct},
-		"grant":  {roles.Administer, findAccount, editAccount(shoalapi.PathTeamGrant, "has new roles."), direct},
+		"grant":  {roles.Administer, findAccount, withSafePolicy(grantRoles), direct},
 		"logout": {roles.Administer, findAccount, editAccount(shoalapi.PathTeamLogout, "is signed out."), direct},
 
 		"reset-factor":    {roles.Administer, findAccount, resetSecondFactor, direct},
@@ -136,6 +136,7 @@ type call struct {
 	openDatabases []shoalapi.OpenDatabase
 	removal       shoalapi.Removal // what the stack's stored files tell
 	revocation    shoalapi.Revocation
+	policies      []string
 	plan          *wire.Preview // of a planned action
 }
 
@@ -172,7 +173,7 @@ func (s *Server) serveAction(w http.ResponseWriter, r *http.Request) error {
 
 		// A read waits until this manager has the change, so the page that follows shows it.
 		_ = c.api.do(ctx, http.MethodGet, shoalapi.PathLevel, nil, nil)
-		return wire.Outcome{Message: message, Revocation: c.revocation}, nil
+		return wire.Outcome{Message: message, Policies: c.policies, Revocation: c.revocation}, nil
 	})
 }
 

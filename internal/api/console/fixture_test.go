@@ -52,7 +52,12 @@ func newFixture(t testing.TB) *fixture {
 	})
 
 	runs := dryrun.New(dryrun.Config{Control: f.control})
-	f.api = runs.Wrap(httpapi.New(httpapi.Config{Control: f.control, Jobs: f.control, Stacks: stacks.New(f.control)}))
+	f.api = runs.Wrap(httpapi.New(httpapi.Config{
+		Control:  f.control,
+		Jobs:     f.control,
+		Policies: f.control,
+		Stacks:   stacks.New(f.control),
+	}))
 	f.stubs = http.NewServeMux()
 	f.stubs.Handle("/", f.api)
 	f.server = New(Config{

@@ -120,7 +120,8 @@ func (c *call) applyGit(ctx context.Context, setup gitSetup) error {
 		created = append(created, name)
 	}
 
-	if err := c.api.do(ctx, http.MethodPost, shoalapi.PathFollow.For(c.target.name), setup.spec, nil); err != nil {
+	request := shoalapi.FollowRequest{FollowSpec: setup.spec, SafePolicy: c.input.SafePolicy}
+	if err := c.api.do(ctx, http.MethodPost, shoalapi.PathFollow.For(c.target.name), request, nil); err != nil {
 		return errors.Join(err, c.removeTokens(ctx, created))
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 
 	"shoal.dev/shoal/internal/api/console/view"
 	"shoal.dev/shoal/internal/api/console/wire"
@@ -58,8 +59,39 @@ func findAccount(_ view.Reader, in *wire.Input) (target, error) { return target{
 
 func editAccount(path, outcome string) func(context.Context, *call) (string, error) {
 	return func(ctx context.Context, c *call) (string, error) {
-		request := cluster.AccountRequest{Name: c.target.name, Roles: []string{c.input.Roles}}
-		return c.target.name + " " + outcome, c.changeAccount(ctx, http.MethodPost, path, request)
+		return c.target.name + " " + outcome, c.changeAccount(ctx, http.MethodPost, path, c.newAccountRequest())
+	}
+}
+
+func (c *call) newAccountRequest() cluster.AccountRequest {
+	return cluster.AccountRequest{Name: c.target.name, Roles: []string{c.input.Roles}, SafePolicy: c.input.SafePolicy}
+}
+
+func grantRoles(ctx context.Context, c *call) (string, error) {
+	return editAccount(shoalapi.PathTeamGrant, "has new roles.")(ctx, c)
+}
+
+// withSafePolicy returns an action that also tells which policies the leader has created for it.
+func withSafePolicy(apply func(context.Context, *call) (string, error)) func(context.Context, *call) (string, error) {
+	return func(ctx context.Context, c *call) (string, error) {
+		var before, after []shoalapi.Policy
+		if err := c.api.do(ctx, http.MethodGet, shoalapi.PathPolicies, nil, &before); err != nil {
+			return "", err
+		}
+
+		message, err := apply(ctx, c)
+		if err != nil {
+			return "", err
+		}
+
+		// An error must not hide an invitation's link. The stack's page shows its policy too.
+		_ = c.api.do(ctx, http.MethodGet, shoalapi.PathPolicies, nil, &after)
+		for _, p := range after {
+			if !slices.ContainsFunc(before, func(old shoalapi.Policy) bool { return old.Stacks == p.Stacks }) {
+				c.policies = append(c.policies, p.Stacks)
+			}
+		}
+		return message, nil
 	}
 }
 
@@ -72,7 +104,7 @@ func invite(path string) func(context.Context, *call) (string, error) {
 		}
 
 		key := rand.Text()
-		request := cluster.AccountRequest{Name: c.target.name, Roles: []string{c.input.Roles}}
+		request := c.newAccountRequest()
 		request.Invitation = cluster.HashToken(key)
 		return team.Spec.InvitationLink(key), c.api.do(ctx, http.MethodPost, path, request, nil)
 	}

@@ -216,8 +216,8 @@ type followStandIn struct {
 	outside *journal
 }
 
-func (s followStandIn) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error {
-	return s.noteDeployFromGit(stack, s.Controller.Follow(ctx, stack, spec))
+func (s followStandIn) Follow(ctx context.Context, stack string, r shoalapi.FollowRequest) error {
+	return s.noteDeployFromGit(stack, s.Controller.Follow(ctx, stack, r))
 }
 
 func (s followStandIn) SyncFollow(ctx context.Context, stack string, options shoalapi.FollowSync) error {

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"strconv"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -15,7 +14,7 @@ type Follows interface {
 	Follows(ctx context.Context) ([]shoalapi.Following, error)
 	Following(ctx context.Context, stack string) (*shoalapi.Following, error)
 	// Follow begins to follow a repository, or replaces the stack's options.
-	Follow(ctx context.Context, stack string, spec cluster.FollowSpec) error
+	Follow(ctx context.Context, stack string, r shoalapi.FollowRequest) error
 	SyncFollow(ctx context.Context, stack string, options shoalapi.FollowSync) error
 	EnsureDeployKey(ctx context.Context, stack string) (*shoalapi.DeployKey, error)
 	Unfollow(ctx context.Context, stack string) error
@@ -39,7 +38,7 @@ func (a *api) followRoutes() []route {
 			returns(shoalapi.Following{}),
 		post(shoalapi.PathFollow, with(a.follow)).onLeader().previewable().
 			describe("setGitDeployment", "Starts deploying a stack from a repository, or replaces the options").
-			takes(cluster.FollowSpec{}),
+			takes(shoalapi.FollowRequest{}),
 		post(shoalapi.PathFollowSync, with(a.syncFollow)).onLeader().previewable().
 			describe("syncGitDeployment", "Deploys the newest commit, even if it was tried before").
 			takes(shoalapi.FollowSync{}),
@@ -73,11 +72,11 @@ func (a *api) inspectFollow(c *call) error {
 }
 
 func (a *api) follow(c *call) error {
-	var spec cluster.FollowSpec
-	if err := c.readJSON(&spec); err != nil {
+	var r shoalapi.FollowRequest
+	if err := c.readJSON(&r); err != nil {
 		return err
 	}
-	return a.Follows.Follow(c.Context(), c.pathParam, spec)
+	return a.Follows.Follow(c.Context(), c.pathParam, r)
 }
 
 func (a *api) syncFollow(c *call) error {

@@ -44,6 +44,14 @@ type Following struct {
 	DeployKey string `json:",omitempty"`
 }
 
+// FollowRequest starts a Git deployment, or replaces its options.
+type FollowRequest struct {
+	cluster.FollowSpec
+	// SafePolicy says whether the stack gets the safe policy, if it has none. If it is unset, a new stack without an
+	// operator gets that policy.
+	SafePolicy *bool `json:",omitempty"`
+}
+
 // FollowSync holds the options of `stack sync`.
 type FollowSync struct {
 	// Allow names the kinds of loss that this one deploy may cause.

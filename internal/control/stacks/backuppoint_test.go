@@ -281,7 +281,8 @@ func TestRemovedStackGetsItsGitDeploymentBack(t *testing.T) {
 		withRepository(t, func(r *backupRig) {
 			r.release(1, 0)
 			r.saveVolume("s_data")
-			if err := r.stacks.Follow(r.Context(), "s", cluster.FollowSpec{URL: "git@git.test:cafe"}); err != nil {
+			follow := shoalapi.FollowRequest{URL: "git@git.test:cafe"}
+			if err := r.stacks.Follow(r.Context(), "s", follow); err != nil {
 				r.Fatal(err)
 			}
 			key := r.Store.Snapshot().SecretText("s_git_deploy_key")

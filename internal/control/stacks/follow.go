@@ -118,7 +118,8 @@ func describeFollow(
 
 // Follow makes a stack follow a repository, in the name of the person in ctx. The leader then deploys it. An SSH URL
 // without a secret gets the stack's deploy key, which is created if there is none.
-func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.FollowSpec) (err error) {
+func (c *Controller) Follow(ctx context.Context, stack string, r shoalapi.FollowRequest) (err error) {
+	spec := r.FollowSpec
 	repository, _ := cluster.ParseGitURL(spec.URL) // Normalize reports the error
 	needsKey := repository.IsSSH && spec.Secret == ""
 	if needsKey {
@@ -141,6 +142,11 @@ func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.Foll
 		return err
 	}
 
+	// A Git deployment is an operator, unless it is unfenced. If an operator sets it up, it is not the first.
+	if r.SafePolicy == nil && (spec.Unfenced || !who.May(roles.Administer, "")) {
+		r.SafePolicy = new(false)
+	}
+
 	return c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
 		if operation.IsBeingRemoved(d.snapshot(), stack) {
 			return refusal("%s", operation.DescribeRemoval(stack))
@@ -150,7 +156,13 @@ func (c *Controller) Follow(ctx context.Context, stack string, spec cluster.Foll
 				return err
 			}
 		}
-		return d.Write(ctx, func(tx *store.Tx) error { return d.putFollow(tx, who, stack, spec) })
+		return d.Write(ctx, func(tx *store.Tx) error {
+			grants := []cluster.Grant{cluster.OperatorOf(stack)}
+			if err := control.AddSafePolicies(tx, grants, r.SafePolicy); err != nil {
+				return err
+			}
+			return d.putFollow(tx, who, stack, spec)
+		})
 	})
 }
 

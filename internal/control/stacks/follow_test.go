@@ -46,6 +46,39 @@ func (w *twoStacks) setFollowStatus(status cluster.FollowStatus) {
 	w.put(store.PutState(f))
 }
 
+func (w *twoStacks) follow(who context.Context, stack string, spec cluster.FollowSpec) error {
+	return w.Follow(who, stack, shoalapi.FollowRequest{FollowSpec: spec})
+}
+
+func TestNewStackFromGitGetsTheSafePolicy(t *testing.T) {
+	w := newFollowingStacks(t)
+	anna := roles.Person{Name: "anna", Via: "OIDC", Grants: []cluster.Grant{"operator"}}
+	operator := roles.WithPerson(t.Context(), anna)
+	for _, c := range []struct {
+		who   context.Context
+		stack string
+		r     shoalapi.FollowRequest
+		want  bool
+	}{
+		{w.root, "new", shoalapi.FollowRequest{}, true},
+		{w.root, "declined", shoalapi.FollowRequest{SafePolicy: new(false)}, false},
+		{w.root, "declined", shoalapi.FollowRequest{}, false}, // a change of its options
+		{w.root, "declined", shoalapi.FollowRequest{SafePolicy: new(true)}, true},
+		{w.root, "unfenced", shoalapi.FollowRequest{Unfenced: true}, false},
+		{w.root, "shop", shoalapi.FollowRequest{}, false},
+		{operator, "hers", shoalapi.FollowRequest{}, false},
+	} {
+		c.r.URL = "https://git.test/" + c.stack
+		w.want(w.Follow(c.who, c.stack, c.r), "")
+		if _, got := store.Get[*cluster.Policy](w.store.Snapshot(), c.stack); got != c.want {
+			t.Errorf("stack %s has a policy: got %t, want %t", c.stack, got, c.want)
+		}
+	}
+
+	asked := shoalapi.FollowRequest{URL: "https://git.test/hers", SafePolicy: new(true)}
+	w.wantFailure(w.Follow(operator, "hers", asked), "admin")
+}
+
 func TestWhoMayFollowWithWhat(t *testing.T) {
 	w := newFollowingStacks(t)
 	for _, c := range []struct {
@@ -67,7 +100,7 @@ func TestWhoMayFollowWithWhat(t *testing.T) {
 		{w.root, "bank", cluster.FollowSpec{Secret: "bank_own"}, "<nil>"},
 	} {
 		c.spec.URL = shopURL
-		w.wantFailure(w.Follow(c.who, c.stack, c.spec), c.want)
+		w.wantFailure(w.follow(c.who, c.stack, c.spec), c.want)
 	}
 
 	w.want(w.SyncFollow(w.anna, "shop", plainSync), "")
@@ -98,7 +131,7 @@ func TestWhoMayFollowWithWhat(t *testing.T) {
 func TestFollowingStopsWithItsOwnersRole(t *testing.T) {
 	w := newFollowingStacks(t)
 	spec := cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}
-	w.want(w.Follow(w.anna, "shop", spec), "")
+	w.want(w.follow(w.anna, "shop", spec), "")
 
 	session, _ := store.Get[*cluster.Session](w.store.Snapshot(), "s")
 	w.put(store.Delete(session))
@@ -110,13 +143,13 @@ func TestFollowingStopsWithItsOwnersRole(t *testing.T) {
 	w.put(store.PutSpec(&expired))
 	w.wantFailure(w.SyncFollow(w.root, "shop", plainSync), "anna set it up and no longer has the role")
 
-	w.want(w.Follow(w.root, "shop", spec), "")
+	w.want(w.follow(w.root, "shop", spec), "")
 	w.want(w.SyncFollow(w.root, "shop", plainSync), "")
 }
 
 func TestFollowingDoesNotReturnWithItsOwnersName(t *testing.T) {
 	w := newFollowingStacks(t)
-	w.want(w.Follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}), "")
+	w.want(w.follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}), "")
 
 	group := cluster.AccountRequest{Name: "group:dev", Roles: []string{"operator:shop"}}
 	w.want(w.RemoveAccount(w.root, group), "")
@@ -128,7 +161,7 @@ func TestFollowingDoesNotReturnWithItsOwnersName(t *testing.T) {
 func TestAHostKeyStaysPinned(t *testing.T) {
 	w := newFollowingStacks(t)
 	other := "SHA256:" + strings.Repeat("b", 43)
-	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}), "")
+	w.want(w.follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}), "")
 	w.setFollowStatus(cluster.FollowStatus{HostKey: "first", Digest: "d"})
 	w.want(w.SyncFollow(w.root, "shop", plainSync), "")
 
@@ -137,7 +170,7 @@ func TestAHostKeyStaysPinned(t *testing.T) {
 		{shopURL, other, other},
 		{"git@elsewhere.test:shop", "", ""},
 	} {
-		w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: c.url, Secret: "shop_own", HostKey: c.hostKey}), "")
+		w.want(w.follow(w.root, "shop", cluster.FollowSpec{URL: c.url, Secret: "shop_own", HostKey: c.hostKey}), "")
 		if f, _ := w.Following(w.root, "shop"); f.Status != (cluster.FollowStatus{HostKey: c.want}) {
 			t.Errorf("%s: got %+v, want only the host key %q", c.url, f.Status, c.want)
 		}
@@ -146,7 +179,7 @@ func TestAHostKeyStaysPinned(t *testing.T) {
 
 func TestAViewerGetsNoErrorOfACommit(t *testing.T) {
 	w := newFollowingStacks(t)
-	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}), "")
+	w.want(w.follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "shop_own"}), "")
 	result := cluster.FollowResult{State: cluster.FollowFailed, Error: "hush", Details: "hush"}
 	w.setFollowStatus(cluster.FollowStatus{Tried: result, Changed: result, Digest: "hush"})
 
@@ -160,12 +193,12 @@ func TestAViewerGetsNoErrorOfACommit(t *testing.T) {
 func TestAnOperatorGetsADeployKeyForHerOwnStack(t *testing.T) {
 	w := newFollowingStacks(t)
 	w.wantFailure(errorOf(w.EnsureDeployKey(w.anna, "bank")), "may not change stack bank")
-	w.wantFailure(w.Follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL, Unfenced: true}), "only an admin")
+	w.wantFailure(w.follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL, Unfenced: true}), "only an admin")
 	if _, exists := w.store.Snapshot().SecretByName("shop_git_deploy_key"); exists {
 		t.Fatal("a refused request has left a key")
 	}
 
-	w.want(w.Follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL}), "")
+	w.want(w.follow(w.anna, "shop", cluster.FollowSpec{URL: shopURL}), "")
 	f, _ := w.Following(w.anna, "shop")
 	signer, err := ssh.ParsePrivateKey([]byte(w.store.Snapshot().SecretText(f.Spec.Secret)))
 	if err != nil {
@@ -183,10 +216,10 @@ func TestATokenForStatusesMustBeTheStacks(t *testing.T) {
 	w := newFollowingStacks(t)
 	spec := cluster.FollowSpec{URL: "https://git.test/acme/shop", Report: cluster.Gitea}
 	for _, spec.ReportSecret = range []string{"bank_own", "loose"} {
-		w.wantFailure(w.Follow(w.anna, "shop", spec), "shop has no secret "+spec.ReportSecret)
+		w.wantFailure(w.follow(w.anna, "shop", spec), "shop has no secret "+spec.ReportSecret)
 	}
 
-	w.want(w.Follow(w.root, "shop", spec), "")
+	w.want(w.follow(w.root, "shop", spec), "")
 	w.wantFailure(w.RemoveSecret(w.root, "loose"), "stack unfollow shop")
 }
 
@@ -194,14 +227,14 @@ func TestWhatASyncMayAllow(t *testing.T) {
 	w := newFollowingStacks(t)
 	allow := func(kinds ...string) error { return w.SyncFollow(w.anna, "shop", shoalapi.FollowSync{Allow: kinds}) }
 
-	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose"}), "")
+	w.want(w.follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose"}), "")
 	w.wantFailure(allow(shoalapi.AllowSubmodules), `invalid value "submodules" for --allow`)
 	w.want(allow("routes", "data"), "")
 	if f, _ := w.Following(w.anna, "shop"); f.Status.AllowOnce != "data,routes" || len(f.Spec.Allow) > 0 {
 		t.Errorf("got %+v, want both kinds allowed once", f)
 	}
 
-	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose", Unfenced: true}), "")
+	w.want(w.follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose", Unfenced: true}), "")
 	w.want(allow("data"), "requires the admin role")
 }
 

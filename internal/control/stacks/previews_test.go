@@ -147,7 +147,7 @@ func TestBranchesAndTimeEndPreviews(t *testing.T) {
 		w := newPreviewSwarm(t)
 		go w.RunPreviews(t.Context(), w.store, slog.New(slog.DiscardHandler))
 
-		w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: "https://git.test/shop", Previews: "*"}), "")
+		w.want(w.follow(w.root, "shop", cluster.FollowSpec{URL: "https://git.test/shop", Previews: "*"}), "")
 		w.put(store.Create(&cluster.Certificate{ID: "web-a.preview.test"}))
 		w.put(store.Create(&cluster.Certificate{ID: "shop.test"}))
 		w.put(store.Create(&cluster.Image{ID: "1", Names: []string{cluster.StackImageName("shop--a", "web")}}))

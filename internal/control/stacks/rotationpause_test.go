@@ -44,7 +44,7 @@ func TestKeyRotationStopsARollout(t *testing.T) {
 
 func TestOnlyAnAdminResumesGitAfterAKeyRotation(t *testing.T) {
 	w := newFollowingStacks(t)
-	w.want(w.Follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose", Unfenced: true}), "")
+	w.want(w.follow(w.root, "shop", cluster.FollowSpec{URL: shopURL, Secret: "loose", Unfenced: true}), "")
 	pauseForKeyRotation(t, w.store)
 
 	w.wantFailure(w.SyncFollow(w.anna, "shop", plainSync), "an admin must check the repository")

@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/git"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/policy"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -27,7 +28,7 @@ import (
 const followPollInterval = 250 * time.Millisecond
 
 func newFollowCommand(dockerCLI *dryrun.Cli) *cobra.Command {
-	var spec cluster.FollowSpec
+	var spec shoalapi.FollowRequest
 	var source, caFile string
 	cmd := managerCommand(&cobra.Command{
 		Use:   "follow [OPTIONS] --git URL[#REF] STACK",
@@ -61,8 +62,7 @@ option, repeat the command with all its options.`,
 				return err
 			}
 
-			path := shoalapi.PathFollow.For(args[0])
-			err = daemon.SendJSON(cmd.Context(), dockerCLI, http.MethodPost, path, spec, nil)
+			err = sendFollow(cmd.Context(), dockerCLI, args[0], spec)
 			if err != nil || dockerCLI.InDryRun() {
 				return err
 			}
@@ -79,11 +79,20 @@ option, repeat the command with all its options.`,
 	})
 
 	flags := cmd.Flags()
-	addFollowFlags(flags, &spec)
+	addFollowFlags(flags, &spec.FollowSpec)
+	policy.AddSafeFlag(flags, &spec.SafePolicy)
 	flags.StringVar(&caFile, "ca", "", "Trust the CA in this PEM `file` for the Git host's HTTPS")
 	flags.StringVar(&source, "git", "", "Repository, as `URL[#REF]` (default REF is its default branch)")
 	flags.BoolP("detach", "d", false, "Exit without waiting for the first deploy")
 	return cmd
+}
+
+// sendFollow sets up a Git deployment, and says if the stack has got the safe policy with it.
+func sendFollow(ctx context.Context, dockerCLI command.Cli, stack string, r shoalapi.FollowRequest) error {
+	choice := cmp.Or(r.SafePolicy, new(false)) // or each change of an option would advise a policy
+	return policy.ReportGrant(ctx, dockerCLI, []string{string(cluster.OperatorOf(stack))}, choice, func() error {
+		return daemon.SendJSON(ctx, dockerCLI, http.MethodPost, shoalapi.PathFollow.For(stack), r, nil)
+	})
 }
 
 func addFollowFlags(flags *pflag.FlagSet, spec *cluster.FollowSpec) {

@@ -37,7 +37,7 @@ type trustOptions struct {
 
 func newGrantCommand(dockerCLI command.Cli) *cobra.Command {
 	var opts trustOptions
-	var safe policy.SafeFlag
+	var safePolicy *bool
 	cmd := &cobra.Command{
 		Use:   "grant [OPTIONS] NAME ROLE...",
 		Short: "Set the roles of a user, OIDC group, mail address or CI job",
@@ -60,8 +60,13 @@ these options, an existing ci:NAME keeps its issuer and claims.
 				return fmt.Errorf("--issuer and --claim are for a pipeline: name it ci:%s", args[0])
 			}
 
-			request := cluster.AccountRequest{Name: args[0], Roles: args[1:], CI: trust}
-			return runGrant(cmd.Context(), dockerCLI, request, safe)
+			request := cluster.AccountRequest{
+				Name:       args[0],
+				Roles:      args[1:],
+				CI:         trust,
+				SafePolicy: safePolicy,
+			}
+			return runGrant(cmd.Context(), dockerCLI, request)
 		},
 	}
 
@@ -69,7 +74,7 @@ these options, an existing ci:NAME keeps its issuer and claims.
 	flags.StringVar(&opts.issuer, "issuer", "", "The `URL` of the CI that signs the ID tokens")
 	flags.StringArrayVar(&opts.claims, "claim", nil, "A claim that must match, as `NAME=VALUE`")
 	flags.StringVar(&opts.caFile, "issuer-ca-cert", "", "PEM `file` with the issuer's root certificate")
-	safe.AddTo(flags)
+	policy.AddSafeFlag(flags, &safePolicy)
 	return cmd
 }
 
@@ -97,7 +102,7 @@ func (o trustOptions) parse() (_ *cluster.CITrust, err error) {
 	return trust, trust.Validate()
 }
 
-func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.AccountRequest, safe policy.SafeFlag) error {
+func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.AccountRequest) error {
 	earlier, err := fetchClaimNames(ctx, dockerCLI, request)
 	if err != nil {
 		return err
@@ -108,7 +113,7 @@ func runGrant(ctx context.Context, dockerCLI command.Cli, request cluster.Accoun
 		revocation, err = revoke(ctx, dockerCLI, http.MethodPost, shoalapi.PathTeamGrant, request)
 		return err
 	}
-	if err := safe.Grant(ctx, dockerCLI, request.Roles, grant); err != nil {
+	if err := policy.ReportGrant(ctx, dockerCLI, request.Roles, request.SafePolicy, grant); err != nil {
 		return err
 	}
 

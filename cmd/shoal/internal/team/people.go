@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
+	"shoal.dev/shoal/cmd/shoal/internal/policy"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -36,25 +37,26 @@ func newUserCommand(dockerCLI command.Cli) *cobra.Command {
 }
 
 func newCreateCommand(dockerCLI command.Cli) *cobra.Command {
-	var roles []string
+	var request cluster.AccountRequest
 	cmd := &cobra.Command{
-		Use:   "create --role ROLE USER",
+		Use:   "create [OPTIONS] --role ROLE USER",
 		Short: "Create a user and print an invitation link",
 		Long: `Create a user and print a link where the user can choose a password.
 
 ` + rolesHelp,
 		Args: cli.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(roles) == 0 {
+			if len(request.Roles) == 0 {
 				return fmt.Errorf("a user needs a role: add --role ROLE\n%s", rolesHelp)
 			}
 
-			request := cluster.AccountRequest{Name: args[0], Roles: roles}
+			request.Name = args[0]
 			return invite(cmd.Context(), dockerCLI, shoalapi.PathTeamCreate, request)
 		},
 	}
 
-	cmd.Flags().StringArrayVar(&roles, "role", nil, "A `role` of the user; may be repeated")
+	cmd.Flags().StringArrayVar(&request.Roles, "role", nil, "A `role` of the user; may be repeated")
+	policy.AddSafeFlag(cmd.Flags(), &request.SafePolicy)
 	return cmd
 }
 
@@ -81,7 +83,10 @@ func invite(ctx context.Context, dockerCLI command.Cli, path string, request clu
 
 	key := rand.Text()
 	request.Invitation = cluster.HashToken(key)
-	if err := changeTeam(ctx, dockerCLI, path, request); err != nil || dryrun.IsActive(dockerCLI) {
+	err = policy.ReportGrant(ctx, dockerCLI, request.Roles, request.SafePolicy, func() error {
+		return changeTeam(ctx, dockerCLI, path, request)
+	})
+	if err != nil || dryrun.IsActive(dockerCLI) {
 		return err
 	}
 

@@ -43,7 +43,6 @@ func NewTokenCommand(dockerCLI command.Cli) *cobra.Command {
 
 func newTokenCreateCommand(dockerCLI command.Cli) *cobra.Command {
 	var request cluster.TokenRequest
-	var safe policy.SafeFlag
 	cmd := &cobra.Command{
 		Use:   "create [OPTIONS] --role ROLE NAME",
 		Short: "Create an API token and print it",
@@ -59,7 +58,7 @@ the remote API, which 'shoal console serve' turns on.
 			}
 
 			request.Name = args[0]
-			return createToken(cmd.Context(), dockerCLI, request, safe)
+			return createToken(cmd.Context(), dockerCLI, request)
 		},
 	}
 
@@ -68,12 +67,12 @@ the remote API, which 'shoal console serve' turns on.
 	flags.Var(timespec.NewFlag(&request.Lifetime, defaultTokenLifetime), "expires",
 		"How long the token is valid, up to 365d")
 	flags.Lookup("expires").DefValue = "90d"
-	safe.AddTo(flags)
+	policy.AddSafeFlag(flags, &request.SafePolicy)
 	return cmd
 }
 
 // createToken prints only the token to standard output. Its secret never reaches the daemon.
-func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.TokenRequest, safe policy.SafeFlag) error {
+func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.TokenRequest) error {
 	team, _, err := fetchTeam(ctx, dockerCLI, "")
 	if err != nil {
 		return err
@@ -81,14 +80,13 @@ func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.Tok
 
 	token := cluster.NewToken(team.Addresses, team.Pin)
 	request.SessionID = token.SessionID()
-	err = safe.Grant(ctx, dockerCLI, request.Roles, func() error {
+	err = policy.ReportGrant(ctx, dockerCLI, request.Roles, request.SafePolicy, func() error {
 		return changeTeam(ctx, dockerCLI, shoalapi.PathTokens, request)
 	})
 	if err != nil || dryrun.IsActive(dockerCLI) {
 		return err
 	}
 
-	policy.NoteUnbounded(ctx, dockerCLI, request.Roles)
 	if dockerCLI.Out().IsTerminal() {
 		fmt.Fprintf(dockerCLI.Err(), "Set SHOAL_TOKEN to this. It is shown once, and lasts until %s:\n",
 			daemon.FormatTime(time.Now().Add(request.Lifetime)))

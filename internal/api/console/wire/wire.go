@@ -67,6 +67,8 @@ type Input struct {
 	Data     string            `json:",omitempty"` // rotate-secret, rotate-config
 	Roles    string            `json:",omitempty"` // invite, grant
 	Backup   string            `json:",omitempty"` // restore-volume: the ID of a backup
+	// SafePolicy is false if the admin declines the safe policy for a new stack (invite, grant, create-from-git).
+	SafePolicy *bool `json:",omitempty"`
 	// Revision is the one to return to (rollback-stack), or Source.Latest when the editor opened (deploy).
 	Revision int    `json:",omitempty"`
 	Files    []File `json:",omitempty"` // deploy: the Compose files, in merge order
@@ -150,6 +152,8 @@ type Field struct{ Path, From, To string }
 // Outcome reports an action that was applied.
 type Outcome struct {
 	Message string
+	// Policies has the patterns of the safe policies that the action has created.
+	Policies []string `json:",omitempty"`
 	// Revocation is set if the action has taken a role from a user who held credentials.
 	Revocation shoalapi.Revocation `json:",omitzero"`
 }

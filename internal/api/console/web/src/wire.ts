@@ -449,6 +449,7 @@ export interface Input {
   Data?: string;
   Roles?: string;
   Backup?: string;
+  SafePolicy?: boolean;
   Revision?: number;
   Files?: File[];
   Attachments?: File[];
@@ -634,6 +635,7 @@ export interface OperationStep {
 
 export interface Outcome {
   Message: string;
+  Policies?: string[];
   Revocation?: Revocation;
 }
 
@@ -811,6 +813,7 @@ export interface Revocation {
 }
 
 export interface SecondFactorStatus {
+  User?: string;
   Enrolled: boolean;
   RecoveryCodes: number;
 }

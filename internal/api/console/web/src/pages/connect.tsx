@@ -1,9 +1,11 @@
 // The page that creates a stack from a Git repository. The stack's own page then asks for whatever is missing.
 
+import { useStatus } from "../live";
 import { Page } from "../parts/basics";
 import { Field, Form, TextField, type Values } from "../parts/form";
 import { GitFields, readGitFields } from "../parts/gitform";
 import { perform } from "../parts/perform";
+import { readSafePolicy, SafePolicyField } from "../parts/safepolicy";
 import { link, navigate } from "../router";
 
 const sources = { edit: "Compose file", connect: "Git repository" };
@@ -26,11 +28,13 @@ export function SourcePicker({ current }: { current: keyof typeof sources }) {
 async function createStack(values: Values) {
   const name = values.name.trim();
   const address = location.hash;
-  await perform("create-from-git", { ...readGitFields(values), Target: name, Data: values.variables });
+  const { SafePolicy } = readSafePolicy(values);
+  await perform("create-from-git", { ...readGitFields(values), SafePolicy, Target: name, Data: values.variables });
   if (location.hash === address) navigate(link("stack", name));
 }
 
 export function ConnectPage() {
+  const status = useStatus();
   return (
     <Page title="New stack" crumbs={[["Stacks", link("stacks")]]}>
       <SourcePicker current="connect" />
@@ -45,6 +49,7 @@ export function ConnectPage() {
             rows={3}
             hint="Optional. One NAME=value per line, as in a .env file. Shoal asks for missing variables before it builds."
           />
+          {status?.Admin && <SafePolicyField />}
         </Form>
       </div>
     </Page>

@@ -9,11 +9,17 @@ import { Ago, Badge, type Children, Command, Empty, ErrorNotice, Facts, Notice, 
 import { Dialog, DialogButton } from "./dialog";
 import { Field, Form, FormDialog, type Values } from "./form";
 import { perform } from "./perform";
+import { describePolicies, readSafePolicy, SafePolicyField } from "./safepolicy";
 import { type Column, Table } from "./table";
 
 function RolesField({ initial }: { initial?: string }) {
   const hint = "visitor, viewer, operator or admin. To limit a role to some stacks: operator:shop viewer:shop-*";
-  return <Field label="Roles" name="Roles" hint={hint} defaultValue={initial} required />;
+  return (
+    <>
+      <Field label="Roles" name="Roles" hint={hint} defaultValue={initial} required />
+      <SafePolicyField />
+    </>
+  );
 }
 
 interface InvitationProps {
@@ -24,21 +30,22 @@ interface InvitationProps {
 }
 
 function InvitationDialog({ title, action, target, children }: InvitationProps) {
-  const [link, setLink] = useState("");
+  const [outcome, setOutcome] = useState<Outcome>();
 
   async function submit(values: Values) {
-    setLink((await post<Outcome>("actions/" + action, { Target: target, ...values })).Message);
+    setOutcome(await post<Outcome>("actions/" + action, { Target: target, ...readSafePolicy(values) }));
     document.querySelector<HTMLElement>("dialog button")?.focus(); // the form goes, and would take the focus along
   }
 
   return (
     <Dialog title={title}>
-      {link ? (
+      {outcome ? (
         <>
           <Notice tone="good">
             Send this link to the user. The link works once, expires in 24 hours, and is not shown again.
           </Notice>
-          <Command text={link} />
+          <Command text={outcome.Message} />
+          {outcome.Policies && <p>{describePolicies(outcome)}</p>}
         </>
       ) : (
         <Form verb="Create the link" onSubmit={submit}>
@@ -57,7 +64,7 @@ function AccountActions({ Name, Grants, SignIn, SignedIn, CI, HasSecondFactor }:
         title={title}
         verb={action === "grant" ? "Save" : text}
         danger={action !== "grant"}
-        onSubmit={(values) => perform(action, { Target: Name, ...values })}
+        onSubmit={(values) => perform(action, { Target: Name, ...readSafePolicy(values) })}
       >
         {content}
       </FormDialog>
@@ -130,7 +137,11 @@ function TeamButtons({ Spec, RequiresSecondFactor }: PeopleView) {
       </DialogButton>
       {Spec.OIDC && (
         <DialogButton text="Add a group or address">
-          <FormDialog title="Add a group or address" verb="Save" onSubmit={(values) => perform("grant", values)}>
+          <FormDialog
+            title="Add a group or address"
+            verb="Save"
+            onSubmit={(values) => perform("grant", readSafePolicy(values))}
+          >
             <Field label="Name" name="Target" hint="group:ops or mail:anna@example.org" required />
             <RolesField />
           </FormDialog>

@@ -2,10 +2,14 @@ import { post } from "../api";
 import type { Input, Outcome } from "../wire";
 import { openDialog, showToast } from "./dialog";
 import { RevocationDialog } from "./revocation";
+import { describePolicies } from "./safepolicy";
 
 /** Applies an action and reports its outcome. */
 export async function perform(action: string, input: Partial<Input>) {
-  const { Message, Revocation } = await post<Outcome>("actions/" + action, input);
-  if (Revocation) openDialog(<RevocationDialog message={Message} {...Revocation} />);
-  else showToast(Message);
+  const outcome = await post<Outcome>("actions/" + action, input);
+  const message = outcome.Policies
+    ? `${outcome.Message.replace(/\.$/, "")}. ${describePolicies(outcome)}`
+    : outcome.Message;
+  if (outcome.Revocation) openDialog(<RevocationDialog message={message} {...outcome.Revocation} />);
+  else showToast(message);
 }
