@@ -225,6 +225,12 @@ var managedLabels = []LabelInfo{
 		Summary: "The config holds this [revision of a stack](../guides/stacks.md#history-and-rollback)",
 	},
 	{
+		Name:    "shoal.kept",
+		On:      []LabelPlace{OnSecret},
+		Choices: []string{KeptForVolumes, KeptForOtherData},
+		Summary: "The [removal of its stack](../guides/stacks.md#remove-a-stack) has kept the secret for its data",
+	},
+	{
 		Name:   "shoal.keeps",
 		On:     []LabelPlace{OnConfig},
 		Values: "List of IDs",

@@ -53,6 +53,8 @@ const (
 	OperationRemove  OperationAction = "remove"
 	// OperationAwait is only a step. It changes nothing, and waits for a service that was started already.
 	OperationAwait OperationAction = "await"
+	// OperationKeep is only a step. It marks a secret that a stack's removal leaves for the data.
+	OperationKeep OperationAction = "keep"
 )
 
 // EndsTasks reports whether the action leaves its services without tasks.
@@ -71,6 +73,8 @@ type OperationStep struct {
 	Node string `json:",omitempty"`
 	// Replicas is the number with which a stopped service starts.
 	Replicas uint64 `json:",omitempty"`
+	// KeptFor is the value of the label shoal.kept for a secret that is kept.
+	KeptFor string `json:",omitempty"`
 }
 
 // Steps returns the steps of all stages, in order.

@@ -17,6 +17,18 @@ const LabelKeeps = "shoal.keeps"
 // LabelRevision marks a config as a revision of its stack, and holds the revision's number.
 const LabelRevision = "shoal.stack.revision"
 
+// LabelKept marks a secret that the removal of its stack has kept, because data may need it. Its next use ends that.
+const LabelKept = "shoal.kept"
+
+// The values of [LabelKept].
+const (
+	// KeptForVolumes lasts until the stack's last volume is deleted.
+	KeptForVolumes = "volumes"
+	// KeptForOtherData is for data that the swarm does not track, as on a file server. It lasts until a user removes
+	// the secret.
+	KeptForOtherData = "other-data"
+)
+
 // LabelStack is the label in which Docker stores the stack name on every object of a stack.
 const LabelStack = "com.docker.stack.namespace"
 

@@ -264,16 +264,6 @@ func (c *Control) RemoveBackupPlace(ctx context.Context, name string) error {
 	})
 }
 
-func checkNoBackupPlaceUses(snap *store.Snapshot, secret string) error {
-	for p := range store.List[*cluster.BackupPlace](snap) {
-		if p.Spec.KeySecret == secret {
-			return invalidArgument("secret '%s' is in use by backup repository %s: remove the repository first, "+
-				"or run 'shoal secret rotate'", secret, p.Spec.Name)
-		}
-	}
-	return nil
-}
-
 // checkBackupLabels refuses a place that does not exist, unless the service has named it before. old may be nil.
 func checkBackupLabels(snap *store.Snapshot, s, old *cluster.Service) error {
 	for _, place := range labeledPlaces(s) {

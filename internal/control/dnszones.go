@@ -156,16 +156,6 @@ func (c *Control) CheckReclaim(ctx context.Context, text string) (name, zone str
 	}
 }
 
-// checkNoZoneUses returns an error if a zone's key is in the secret with this name.
-func checkNoZoneUses(snap *store.Snapshot, secret string) error {
-	for zone := range store.List[*cluster.DNSZone](snap) {
-		if zone.Spec.Secret == secret {
-			return invalidArgument("secret '%s' is in use by the DNS zone %s", secret, zone.ID)
-		}
-	}
-	return nil
-}
-
 // dnsWarnings explains why names of s will not lead to it.
 func dnsWarnings(snap *store.Snapshot, s *cluster.Service) (warnings []string) {
 	hasZone := func(name string) bool { return snap.DNSZoneOf(name) != nil }

@@ -117,13 +117,3 @@ func (c *Control) RemoveReceiver(ctx context.Context, ref string) error {
 		return nil
 	})
 }
-
-func checkNoReceiverUses(snap *store.Snapshot, secret string) error {
-	for r := range store.List[*cluster.Receiver](snap) {
-		if r.Spec.SecretName() == secret {
-			return invalidArgument("secret '%s' is in use by alert receiver %s: "+
-				"remove that first, or run 'shoal secret rotate'", secret, r.Spec.Name)
-		}
-	}
-	return nil
-}

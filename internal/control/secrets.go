@@ -128,8 +128,12 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 		if err := checkCreation(ctx, tx.Snapshot, s); err != nil {
 			return err
 		}
-		if _, ok := tx.SecretByName(spec.Name); ok {
-			return errdefs.ErrAlreadyExists.WithMessage("secret " + spec.Name + " already exists")
+		if old, ok := tx.SecretByName(spec.Name); ok {
+			message := "secret " + spec.Name + " already exists"
+			if old.Spec.Labels[cluster.LabelKept] != "" && visible.To(ctx).Sees(tx.Snapshot, old) {
+				message += ": a removed stack's data may need it; if not, run 'shoal secret rm " + spec.Name + "'"
+			}
+			return errdefs.ErrAlreadyExists.WithMessage(message)
 		}
 
 		s.WrittenBy = NewInputAuthor(ctx, tx.Snapshot)
@@ -280,8 +284,18 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 	})
 }
 
-// RemoveSecret removes a secret and its payload, unless a service uses it.
+// RemoveSecret removes a secret and its payload, unless something uses it.
 func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
+	return c.KeepOrRemoveSecret(ctx, ref, func(*store.Snapshot, *cluster.Secret) string { return "" })
+}
+
+// KeepOrRemoveSecret is [Control.RemoveSecret], unless keptFor returns a value of [cluster.LabelKept]. The secret then
+// stays with that label.
+func (c *Control) KeepOrRemoveSecret(
+	ctx context.Context,
+	ref string,
+	keptFor func(*store.Snapshot, *cluster.Secret) string,
+) error {
 	m, err := c.ActiveManager()
 	if err != nil {
 		return err
@@ -292,39 +306,44 @@ func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
 		if err != nil {
 			return err
 		}
-		if consoleUses(tx.Snapshot, s.Spec.Name) {
-			return invalidArgument("secret '%s' is in use by the console: see 'shoal console serve'", s.Spec.Name)
-		}
-		if err := checkUnused(ctx, tx.Snapshot, "secret", s.Spec.Name, func(c *swarm.ContainerSpec) bool {
-			return slices.ContainsFunc(c.Secrets, func(r *swarm.SecretReference) bool { return r.SecretID == s.ID })
-		}); err != nil {
+		if err := checkSecretUnused(ctx, tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := checkEdgeSecretUnused(tx.Snapshot, s); err != nil {
-			return err
+
+		reason := keptFor(tx.Snapshot, s)
+		data, hasData := store.Get[*cluster.SecretData](tx.Snapshot, s.ID)
+		if hasData {
+			keepGeneratedValue(tx, s, data.Data)
 		}
-		if err := checkNoZoneUses(tx.Snapshot, s.Spec.Name); err != nil {
-			return err
-		}
-		if err := checkNoBackupPlaceUses(tx.Snapshot, s.Spec.Name); err != nil {
-			return err
-		}
-		if err := checkNoFollowUses(tx.Snapshot, s.Spec.Name); err != nil {
-			return err
-		}
-		if err := checkNoReceiverUses(tx.Snapshot, s.Spec.Name); err != nil {
-			return err
+		if reason != "" {
+			kept := s.Clone().(*cluster.Secret)
+			kept.Spec.Labels[cluster.LabelKept] = reason
+			tx.Write(store.PutSpec(kept))
+			return nil
 		}
 
 		tx.Write(store.Delete(s))
-		if data, ok := store.Get[*cluster.SecretData](tx.Snapshot, s.ID); ok {
+		if hasData {
 			tx.Write(store.Delete(data))
-			keepGeneratedValue(tx, s, data.Data)
 		}
-
 		releaseClaim(tx, cluster.ClaimName(cluster.KindSecret, s.Spec.Name), s.ID)
 		return nil
 	})
+}
+
+func checkSecretUnused(ctx context.Context, snap *store.Snapshot, s *cluster.Secret) error {
+	if err := checkUnused(ctx, snap, "secret", s.Spec.Name, func(c *swarm.ContainerSpec) bool {
+		return slices.ContainsFunc(c.Secrets, func(r *swarm.SecretReference) bool { return r.SecretID == s.ID })
+	}); err != nil {
+		return err
+	}
+	if err := checkEdgeSecretUnused(snap, s); err != nil {
+		return err
+	}
+	if user := snap.FindSecretUser(s.Spec.Name); user != "" {
+		return invalidArgument("secret '%s' is in use by %s", s.Spec.Name, user)
+	}
+	return nil
 }
 
 // maxKeptSecret is the size limit of a value in [cluster.Variables.Secrets], in bytes.
@@ -467,15 +486,4 @@ func touchNameClaims(tx *store.Tx, kind cluster.Kind, names map[string]string) {
 			tx.Write(store.PutSpec(cl.Clone()))
 		}
 	}
-}
-
-// checkNoFollowUses returns an error if a stack reaches Git, or checks its webhook, with the secret of this name.
-func checkNoFollowUses(snap *store.Snapshot, secret string) error {
-	for f := range store.List[*cluster.Follow](snap) {
-		if slices.Contains(f.Spec.Secrets(), secret) {
-			return invalidArgument("secret '%s' is in use by a Git deployment: see 'shoal stack unfollow %s'",
-				secret, f.ID)
-		}
-	}
-	return nil
 }

@@ -81,7 +81,7 @@ func describeOperation(plan *shoalapi.OperationPlan) (p *wire.Preview, err error
 
 	for i, stage := range plan.Stages {
 		for _, step := range stage {
-			if step.Action != cluster.OperationAwait {
+			if step.Action != cluster.OperationAwait && step.Action != cluster.OperationKeep {
 				p.Changes = append(p.Changes, describeStep(step, plan.Stages[:i]))
 			}
 		}

@@ -67,7 +67,12 @@ func (a *api) inspectSecret(c *call) error {
 }
 
 func (a *api) removeSecret(c *call) error {
-	if err := a.Control.RemoveSecret(c.Context(), c.pathParam); err != nil {
+	remove := a.Control.RemoveSecretAsDocker
+	if shoalapi.IsOwnClient(c.UserAgent()) { // it removes a stack by an operation, so a person has asked for this
+		remove = a.Control.RemoveSecret
+	}
+
+	if err := remove(c.Context(), c.pathParam); err != nil {
 		return err
 	}
 	c.w.WriteHeader(http.StatusNoContent)

@@ -63,14 +63,10 @@ type DeclaredObjects struct {
 	// Volumes leaves out the external ones. The anonymous volumes of Services count too.
 	Volumes  []string `json:",omitempty"`
 	Services []string `json:",omitempty"`
-	// Secrets go with the data even if the stack is no longer deployed.
-	Secrets []string `json:",omitempty"`
 }
 
 // FolderFacts says what a deploy from the caller's project folder could not supply again.
 type FolderFacts struct {
-	// MissingSecrets has the full names of the secrets whose files are missing.
-	MissingSecrets []string `json:",omitempty"`
 	// MissingEnvFiles has the missing files among those from which the latest revision has variables.
 	MissingEnvFiles []string `json:",omitempty"`
 	// ShellVariables names those of its variables that the caller's environment has.

@@ -35,6 +35,9 @@ func UserAgent(version string) string {
 	return fmt.Sprintf("%s%s (level %d)", userAgentPrefix, version, cluster.Level)
 }
 
+// IsOwnClient reports whether a User-Agent header is that of Shoal's client or console.
+func IsOwnClient(userAgent string) bool { return strings.HasPrefix(userAgent, userAgentPrefix) }
+
 // IsClientOfOtherRelease reports whether a User-Agent header is that of Shoal's client, but not of this release.
 func IsClientOfOtherRelease(userAgent string) bool {
 	// On Shoal's own routes, the clients up to 0.7.0 send Go's default.

@@ -14,101 +14,57 @@ import (
 	"shoal.dev/shoal/internal/control/check"
 )
 
-// A removal keeps a stack's data, which may need a key, as a database needs its password. A deploy works without the
-// file of a deployed secret, so the swarm may have the only copy. A removal therefore keeps the secrets whose files its
-// caller does not have, and those that were rotated, with their earlier versions. Variables that are not stored exist
-// only in the services' specs, and cannot be kept.
+// A removal keeps a stack's data, which may need a key. [control.KeptFor] says which secrets stay for it. Variables
+// that are not stored exist only in the services' specs, and cannot be kept.
 
-// findNeededSecrets returns why a secret stays, by its ID. It also reports the variables that would be lost.
-func (p *planner) findNeededSecrets() map[string]string {
-	if p.request.Removal.DeletesVolumes {
-		return nil
+// planSecretRemoval removes a secret, or marks it as kept. One that goes with the volumes is marked too, because their
+// deletion may fail.
+func (p *planner) planSecretRemoval(s *cluster.Secret, keptFor string) (steps []cluster.OperationStep) {
+	removal := newRemoval(cluster.KindSecret, s.Spec.Name, s.ID)
+	if keptFor != "" && keptFor != s.Spec.Labels[cluster.LabelKept] {
+		keep := removal
+		keep.Action, keep.KeptFor = cluster.OperationKeep, keptFor
+		steps = append(steps, keep)
+	}
+	if keptFor == "" || p.request.Removal.DeletesVolumes {
+		return append(steps, removal)
 	}
 
-	reasons := map[string]string{}
-	secrets, generated := listOfStack[*cluster.Secret](p.Snap, p.Stack), p.Snap.VariablesForDeploy(p.Stack).Secrets
-	if p.needsKeys() {
-		p.findLostVariables()
-		for _, s := range secrets {
-			_, isGenerated := generated[s.Spec.Name]
-			switch folder := p.request.Removal.Folder; {
-			case isGenerated, s.VersionOf != "":
-			case folder == nil:
-				reasons[s.ID] = "Shoal may have its only copy"
-			case slices.Contains(folder.MissingSecrets, s.Spec.Name):
-				reasons[s.ID] = "its file is not here"
-			}
+	if s.VersionOf == "" { // earlier versions go with it
+		until := "until the stack's volumes are deleted: their"
+		if keptFor == cluster.KeptForOtherData {
+			until = "until you delete it: the stack's"
 		}
+		p.find(check.KeptObject, shoalapi.Remedy{Action: shoalapi.ActionRemoveSecret, Targets: []string{s.Spec.Name}},
+			"Keeping secret %s %s data may need it.", s.Spec.Name, until)
 	}
-
-	// Docker has no rotation that a script could rely on, so these stay in either mode.
-	if p.mayHaveData() {
-		for _, s := range secrets {
-			if reason := p.describeRotation(s, secrets); reason != "" {
-				reasons[s.ID] = reason
-			}
-		}
-	}
-	return reasons
+	return steps
 }
 
-// describeRotation returns why a rotation keeps a version of a secret, or "". A rotation does not change the key with
-// which the data is encrypted, so the earlier versions stay too.
-func (p *planner) describeRotation(s *cluster.Secret, all []*cluster.Secret) string {
-	var rotated *cluster.Secret // the last version that a rotation has made
-	versions := 0
-	for _, v := range all {
-		if !v.MatchesName(s.BaseName(s.Spec.Name), v.Spec.Name) {
-			continue
-		}
-
-		versions++
-		isRotated := v.Lineage.MadeBy == cluster.MadeByRotate
-		if isRotated && (rotated == nil || v.VersionNumber() > rotated.VersionNumber()) {
-			rotated = v
-		}
+// listSpecs returns the specs of the services and of the latest revision. Docker's client leaves no revision, and
+// `compose rm` no service.
+func (p *planner) listSpecs() (specs []swarm.ServiceSpec) {
+	for _, s := range p.graph.services {
+		specs = append(specs, s.Spec)
 	}
-
-	// The swarm keeps a generated value by itself, but earlier versions last only as long as their secret.
-	_, isGenerated := p.Snap.VariablesForDeploy(p.Stack).Secrets[s.Spec.Name]
-	switch {
-	case rotated == nil:
-		return ""
-	case rotated != s:
-		return "a rotation has replaced it"
-	case versions > 1 || !isGenerated:
-		return "it was rotated"
+	if len(p.Revisions) > 0 {
+		specs = append(specs, p.Revisions[0].listSpecs()...)
 	}
-	return ""
+	return specs
 }
 
-// needsKeys reports whether the stack leaves data whose keys its caller must be able to supply again.
-func (p *planner) needsKeys() bool {
+// needsVariables reports whether the stack leaves data whose variables its caller must be able to supply again.
+func (p *planner) needsVariables() bool {
 	options := p.request.Removal
-	if len(p.Revisions) == 0 {
-		// An earlier removal may have kept the secrets. But each one deletes the networks, so a stack that has one has
-		// only lost its services.
-		hasNetworks := len(listOfStack[*cluster.Network](p.Snap, p.Stack)) > 0
-		return len(p.graph.services) == 0 && (options.Folder != nil || !hasNetworks)
+	if len(p.Revisions) == 0 || options.DeletesVolumes {
+		return false
 	}
 
-	// With Swarm's meaning, secrets end with their stack. Only a file that is plainly missing is a reason to differ.
+	// With Swarm's meaning, variables end with their stack. Only a file that is plainly missing is a reason to differ.
 	latest := p.Revisions[0]
 	return latest.IsDamaged || slices.ContainsFunc(latest.listSpecs(), func(spec swarm.ServiceSpec) bool {
 		return writesData(spec) && (!options.IsStackRm || options.Folder != nil || cluster.IsComposeMode(spec.Labels))
 	})
-}
-
-// mayHaveData reports whether a service keeps data, or did so in the latest revision. Docker's client leaves no
-// revision, and `compose rm` no service. Without either, an earlier removal may have left the secrets for the data.
-func (p *planner) mayHaveData() bool {
-	if slices.ContainsFunc(p.graph.services, func(s *cluster.Service) bool { return writesData(s.Spec) }) {
-		return true
-	}
-	if len(p.Revisions) == 0 {
-		return len(p.graph.services) == 0
-	}
-	return slices.ContainsFunc(p.Revisions[0].listSpecs(), writesData)
 }
 
 func (r Revision) listSpecs() []swarm.ServiceSpec {
@@ -127,7 +83,7 @@ func keepsData(m mount.Mount) bool {
 
 // findLostVariables reports the values of the latest revision that neither the swarm nor the caller has.
 func (p *planner) findLostVariables() {
-	if len(p.Revisions) == 0 {
+	if !p.needsVariables() {
 		return
 	}
 

@@ -108,16 +108,13 @@ func (p *planner) findUncoveredPaths(services []*cluster.Service) {
 
 // planObjectRemoval removes the secrets, configs and networks with the stack's label, except those that must stay.
 func (p *planner) planObjectRemoval() (steps []cluster.OperationStep) {
-	options, reasons := p.request.Removal, p.findNeededSecrets()
+	options, specs := p.request.Removal, p.listSpecs()
+	p.findLostVariables()
 	for _, s := range listOfStack[*cluster.Secret](p.Snap, p.Stack) {
-		switch name := s.Spec.Name; {
-		case slices.Contains(options.ExternalSecrets, name):
-			p.find(check.KeptObject, shoalapi.Remedy{}, "Keeping secret %s", name)
-		case reasons[s.ID] != "":
-			p.find(check.KeptObject, shoalapi.Remedy{Action: shoalapi.ActionRemoveSecret, Targets: []string{name}},
-				"Keeping secret %s: %s, and the data may need it.", name, reasons[s.ID])
-		default:
-			steps = append(steps, newRemoval(cluster.KindSecret, name, s.ID))
+		if slices.Contains(options.ExternalSecrets, s.Spec.Name) {
+			p.find(check.KeptObject, shoalapi.Remedy{}, "Keeping secret %s", s.Spec.Name)
+		} else {
+			steps = append(steps, p.planSecretRemoval(s, control.KeptFor(p.Snap, s, specs))...)
 		}
 	}
 

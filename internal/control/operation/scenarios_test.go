@@ -211,13 +211,11 @@ func (s *scene) operate(ctx context.Context, words []string, onlyPlans bool) err
 			r.Removal.OnlyServices, r.Removal.OnlyStopped = true, true
 		case "--folder":
 			r.Removal.Folder = &shoalapi.FolderFacts{}
-		case "--folder-without-key":
-			r.Removal.Folder = &shoalapi.FolderFacts{MissingSecrets: []string{"s_key"}}
 		case "--kill-after-1m":
 			r.KillAfter = new(time.Minute)
 		case "--volumes":
 			r.Removal.DeletesVolumes = true
-			r.Removal.Declared = shoalapi.DeclaredObjects{Volumes: []string{"s_data"}, Secrets: []string{"s_key"}}
+			r.Removal.Declared = shoalapi.DeclaredObjects{Volumes: []string{"s_data"}}
 		case "--as-operator":
 			ctx = roles.WithPerson(ctx, roles.Person{Name: "anna", Grants: []cluster.Grant{"operator:s"}})
 		case "--as-viewer":

@@ -34,7 +34,8 @@ func (p *planner) addDataRemoval(
 
 	var keys []cluster.OperationStep
 	for _, step := range objects {
-		if len(stages) == 0 || (len(volumes) > 0 && step.Object == cluster.KindSecret) {
+		isKeyRemoval := step.Object == cluster.KindSecret && step.Action == cluster.OperationRemove
+		if len(stages) == 0 || (len(volumes) > 0 && isKeyRemoval) {
 			keys = append(keys, step)
 		} else {
 			stages[len(stages)-1] = append(stages[len(stages)-1], step)
@@ -43,10 +44,10 @@ func (p *planner) addDataRemoval(
 	return slices.DeleteFunc(append(stages, volumes, keys), func(s []cluster.OperationStep) bool { return len(s) == 0 })
 }
 
-// planKeptSecretsRemoval removes the declared secrets that an earlier removal has left for the stack's data.
+// planKeptSecretsRemoval removes the secrets that an earlier removal has left for the stack's data.
 func (p *planner) planKeptSecretsRemoval() (steps []cluster.OperationStep) {
 	for _, s := range listOfStack[*cluster.Secret](p.Snap, p.Stack) {
-		if slices.Contains(p.request.Removal.Declared.Secrets, s.Spec.Name) {
+		if s.Spec.Labels[cluster.LabelKept] != "" {
 			steps = append(steps, newRemoval(cluster.KindSecret, s.Spec.Name, s.ID))
 		}
 	}

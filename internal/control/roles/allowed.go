@@ -73,7 +73,7 @@ var allowedLabels = []string{
 	cluster.LabelEarlierRules, "shoal.image.check", "shoal.image.action",
 	"shoal.canary", "shoal.canary.share", "shoal.canary.promote", cluster.LabelEgress, cluster.LabelPolicy,
 	cluster.LabelTogether, cluster.LabelVolumesFrom, cluster.LabelContainerName, cluster.LabelHostPaths,
-	cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout,
+	cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout, cluster.LabelKept,
 	cluster.LabelCheckpoint, cluster.LabelFreeze, cluster.LabelSignIn, cluster.LabelSleepAfter,
 	cluster.LabelSignInOpen, cluster.LabelSignInOrigins, cluster.LabelRestartsWith,
 }

@@ -200,7 +200,7 @@ func (d draft) makeSteps(ctx context.Context, op *cluster.Operation, steps []clu
 		isObject := step.Object == cluster.KindSecret || step.Object == cluster.KindConfig ||
 			step.Object == cluster.KindNetwork
 		switch {
-		case err == nil, errdefs.IsNotFound(err) && step.Action == cluster.OperationRemove:
+		case err == nil, errdefs.IsNotFound(err) && op.Action == cluster.OperationRemove:
 		case !isObject || errdefs.IsPermissionDenied(err):
 			return err
 		case len(op.Errors) < maxOperationErrors:
@@ -239,6 +239,8 @@ func (d draft) makeStep(ctx context.Context, stack string, step cluster.Operatio
 	switch {
 	case step.Action == cluster.OperationAwait, step.Object == cluster.KindVolume: // a rehearsal asks no node
 		return nil
+	case step.Action == cluster.OperationKeep:
+		return d.KeepOrRemoveSecret(ctx, step.ID, func(*store.Snapshot, *cluster.Secret) string { return step.KeptFor })
 	case step.Object == cluster.KindStack && step.Action == cluster.OperationStart:
 		d.put(func(tx *store.Tx) {
 			for _, change := range idle.Wake(tx.Snapshot, stack, false, d.m.Store.Now()) {

@@ -129,6 +129,16 @@ func HoldsData(v *cluster.Volume) bool {
 	return !r.External && (!r.Missing || IsProtected(v))
 }
 
+// StackHoldsData reports whether any of a stack's volumes [HoldsData].
+func StackHoldsData(snap *store.Snapshot, stack string) bool {
+	for v := range store.List[*cluster.Volume](snap) {
+		if slices.Contains(v.Owners, cluster.StackOwner(stack)) && HoldsData(v) {
+			return true
+		}
+	}
+	return false
+}
+
 // Hostname returns the name of a present or recently removed node, or else its ID.
 func Hostname(snap *store.Snapshot, nodeID string) string {
 	if n, ok := store.Get[*cluster.Node](snap, nodeID); ok {

@@ -185,6 +185,5 @@ func (p *project) listOwnObjects(ctx context.Context) (own shoalapi.DeclaredObje
 	}
 
 	own.Volumes = slices.DeleteFunc(own.Volumes, func(name string) bool { return slices.Contains(external, name) })
-	own.Secrets, _ = p.readOutline(ctx).SplitObjects(p.name, "secrets")
 	return own, nil
 }

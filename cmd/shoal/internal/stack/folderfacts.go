@@ -2,7 +2,6 @@ package stack
 
 import (
 	"context"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -31,16 +30,7 @@ func (p *project) describeFolder(ctx context.Context) (*shoalapi.FolderFacts, er
 		return nil, err
 	}
 
-	// The folder's files have the last word, but without its .env a project may be unreadable.
 	facts := &shoalapi.FolderFacts{}
-	files := p.outlineRevision(latest).SecretFiles(p.name)
-	maps.Copy(files, p.readOutline(ctx).SecretFiles(p.name))
-	for _, secret := range slices.Sorted(maps.Keys(files)) {
-		if p.lacksFile(files[secret]) {
-			facts.MissingSecrets = append(facts.MissingSecrets, secret)
-		}
-	}
-
 	if latest.Variables == nil {
 		return facts, nil
 	}
@@ -87,17 +77,12 @@ func (p *project) readLatestRevision(ctx context.Context) (latest cluster.Revisi
 
 // readDeployedOutline returns what the files of the latest revision declare.
 func (p *project) readDeployedOutline(ctx context.Context) (compose.Outline, error) {
-	latest, err := p.readLatestRevision(ctx)
-	return p.outlineRevision(latest), err
-}
-
-// outlineRevision returns what the files of a revision declare, if the swarm has them.
-func (p *project) outlineRevision(r cluster.Revision) compose.Outline {
+	r, err := p.readLatestRevision(ctx)
 	files := (&compose.Bundle{Files: r.Files, Attachments: r.Attachments}).Options()
 	files.IsComposeMode = true
 	files.SetProjectName(p.name)
 	outline, _ := compose.ReadOutline(files)
-	return outline
+	return outline, err
 }
 
 // versionSuffix ends the name of a secret or config that a newer version has replaced.

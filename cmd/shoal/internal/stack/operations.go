@@ -224,7 +224,7 @@ func (o operator) printSteps(steps []cluster.OperationStep) {
 	for _, step := range steps {
 		name := daemon.Printable(step.Name)
 		switch {
-		case step.Action == cluster.OperationAwait:
+		case step.Action == cluster.OperationAwait, step.Action == cluster.OperationKeep:
 		case step.Object == cluster.KindStack && step.Action == cluster.OperationStart:
 			fmt.Fprintln(o.cli.Err(), "Waking stack", name)
 		case step.Object == cluster.KindStack: // no user has made the configs that hold the stack's history

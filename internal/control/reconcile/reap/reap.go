@@ -6,6 +6,7 @@
 //   - the tombstones of removed nodes, once their certificates have expired;
 //   - expired sessions of the console, and the oldest audit entries;
 //   - the maintenance of stacks that are gone;
+//   - the secrets of removed stacks whose volumes are gone;
 //   - superseded versions of secrets and configs that are no longer used.
 //
 // It also writes the final status of tasks that no agent will report on, because they were never assigned or their
@@ -29,8 +30,8 @@ import (
 // defaultHistory is Swarm's default for the number of terminated tasks kept per slot.
 const defaultHistory = 5
 
-// Planner deletes obsolete records. A key is a service ID, auditKey, sessionsKey or maintenanceKey, or has one of the
-// prefixes nodePrefix, removedPrefix and versionPrefix.
+// Planner deletes obsolete records. A key is a service ID, auditKey, sessionsKey, maintenanceKey or keptSecretsKey, or
+// has one of the prefixes nodePrefix, removedPrefix and versionPrefix.
 type Planner struct{}
 
 var _ reconcile.Planner = Planner{}
@@ -41,7 +42,7 @@ func (Planner) Name() string { return "reap" }
 // Keys returns the keys under which an event may have made records obsolete.
 func (p Planner) Keys(snap *store.Snapshot, e store.Event) []reconcile.Key {
 	return slices.Concat(p.taskAndClaimKeys(snap, e), affectedVersionKeys(snap, e), teamKeys(snap, e.Kind),
-		maintenanceKeys(snap, e.Kind))
+		maintenanceKeys(snap, e.Kind), keptSecretKeys(snap, e))
 }
 
 // taskAndClaimKeys returns the keys for an event, except those of superseded versions.
@@ -131,7 +132,7 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 	}
 
 	return slices.Concat(keys, allVersionKeys(snap), teamKeys(snap, cluster.KindAudit, cluster.KindSession),
-		maintenanceKeys(snap, cluster.KindMaintenance))
+		maintenanceKeys(snap, cluster.KindMaintenance), []reconcile.Key{keptSecretsKey})
 }
 
 // nodePrefix, followed by a node ID, is the key of that node's attachments.
@@ -208,6 +209,9 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 	if key == maintenanceKey {
 		return planMaintenance(snap)
+	}
+	if key == keptSecretsKey {
+		return planKeptSecrets(snap, env)
 	}
 	if strings.HasPrefix(id, removedPrefix) {
 		return planTombstone(snap, id, env)

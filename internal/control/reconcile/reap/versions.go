@@ -109,7 +109,8 @@ func planVersion(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 	}
 
 	unusedAt := versioned(o).UnusedAt
-	markIsCurrent := isReferenced(snap, id) == unusedAt.IsZero() // UnusedAt should be zero exactly while it is in use
+	isNeeded := isKept(o) || wasKeptByRemoval(snap, id) || isReferenced(snap, id)
+	markIsCurrent := isNeeded == unusedAt.IsZero() // UnusedAt should be zero exactly while it is in use
 	if markIsCurrent {
 		if unusedAt.IsZero() || env.Now.Before(deletionTime(unusedAt, env)) {
 			return reconcile.Plan{ReplanAt: deletionTime(unusedAt, env)}
@@ -164,12 +165,8 @@ func deleteChanges(snap *store.Snapshot, o cluster.Object, name string) []store.
 }
 
 // isReferenced reports whether a secret or config is used by a service's current or previous spec or by a live task,
-// or is pinned by a config, a rollout, a restore point or its stack's removal.
+// or is pinned by a config, a rollout or a restore point.
 func isReferenced(snap *store.Snapshot, id string) bool {
-	if wasKeptByRemoval(snap, id) {
-		return true
-	}
-
 	for s := range store.List[*cluster.Service](snap) {
 		if referencedFiles(s)[id] {
 			return true
@@ -209,7 +206,7 @@ func isReferenced(snap *store.Snapshot, id string) bool {
 
 // wasKeptByRemoval reports whether a superseded version of a rotated secret has outlasted its stack's services. The
 // data that they have left may need it, and the revision that pinned it is gone. It stays until the secret is removed,
-// or gets another value in a new stack of that name.
+// or gets another value in a new stack of that name. The removals of 0.7.0 have left no [cluster.LabelKept].
 func wasKeptByRemoval(snap *store.Snapshot, id string) bool {
 	version, isSecret := store.Get[*cluster.Secret](snap, id)
 	if !isSecret {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 )
 
@@ -55,19 +54,6 @@ func (o Outline) HasProfile(service string) bool {
 func (o Outline) ContainerName(service string) string {
 	name, _ := mappingAt(o.document, "services", service)["container_name"].(string)
 	return name
-}
-
-// SecretFiles returns the paths of the secrets that come from a file, by the secret's full name.
-func (o Outline) SecretFiles(stack string) map[string]string {
-	files := map[string]string{}
-	for _, key := range o.Keys("secrets") {
-		secret := mappingAt(o.document, "secrets", key)
-		if file, _ := secret["file"].(string); file != "" && file != os.DevNull {
-			name, _ := secret["name"].(string)
-			files[cmp.Or(name, stack+"_"+key)] = file
-		}
-	}
-	return files
 }
 
 // ListInline returns the full names of the secrets and configs whose values are a variable or part of the files.
