@@ -109,6 +109,10 @@ func playSameStory(fl followLab, client sameClient) string {
 	fl.check(client.deploy(fmt.Sprintf(sameStack, "two", "")))
 	look("deploy", nil, "shop_db 1/1 1000000, shop_web 1/1 1000000, revision 2 live")
 	look("rollback", client.operate("rollback"), "shop_db 1/1 1000000, shop_web 1/1 1000000, revision 3 live")
+
+	fl.check(client.deploy(fmt.Sprintf(sameStack, "three", "")))
+	look("deploy", nil, "shop_db 1/1 1000000, shop_web 1/1 1000000, revision 4 live")
+	look("restore", client.operate("restore"), "shop_db 1/1 1000000, shop_web 1/1 1000000, revision 5 live")
 	look("remove", client.operate("remove"), "")
 
 	fl.waitFor(time.Minute, "the volume's removal", func(context.Context) error {
@@ -179,6 +183,8 @@ func (c shellClient) operate(command string) (steps []string) {
 	switch command {
 	case "rollback":
 		args = []string{"stack", "rollback", "--wait", "shop"}
+	case "restore":
+		args = []string{"stack", "rollback", "--with-data", "--yes", "--wait", "shop"}
 	case "remove":
 		args = []string{"compose", "-p", "shop", "down", "--yes"}
 	}
@@ -187,7 +193,7 @@ func (c shellClient) operate(command string) (steps []string) {
 	c.check(err)
 	for line := range strings.Lines(out) {
 		isOfGit := strings.HasPrefix(line, "Unfollowing") || strings.Contains(line, "shop_git")
-		if command != "rollback" && !isOfGit {
+		if args[0] == "compose" && !isOfGit {
 			steps = append(steps, strings.TrimSpace(line))
 		}
 	}
@@ -262,7 +268,12 @@ func (c consoleClient) deploy(file string) error {
 }
 
 func (c consoleClient) operate(command string) (steps []string) {
-	preview, err := c.confirm(command+"-stack", wire.Input{})
+	action := command + "-stack"
+	if command == "restore" {
+		action = "rollback-with-data"
+	}
+
+	preview, err := c.confirm(action, wire.Input{})
 	c.check(err)
 
 	verbs := map[cluster.OperationAction]string{"start": "Starting", "stop": "Stopping", "restart": "Restarting"}
