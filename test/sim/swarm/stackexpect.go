@@ -332,7 +332,9 @@ func (u *stackUser) expectNoPreview(step) error {
 	for _, kind := range cluster.Kinds() {
 		for o := range u.world.snapshot().OfKind(kind) {
 			data, _ := store.Marshal(o) // the store has encoded it before
-			if kind != cluster.KindAudit && strings.Contains(string(data), mark) {
+			op, isOperation := o.(*cluster.Operation)
+			isHistory := kind == cluster.KindAudit || (isOperation && !op.IsRunning()) // the outcome stays a while
+			if !isHistory && strings.Contains(string(data), mark) {
 				return fmt.Errorf("there is the %s %s", kind, data)
 			}
 		}
