@@ -44,14 +44,15 @@ var limits = []limit{
 	{"internal/cluster/httproute/...", []string{"internal/cluster/httproute", "internal/cluster/gap",
 		"internal/cluster/sleep"}},
 	// The client and shoal-aws use the API's paths and messages, and must stay light.
-	{"internal/cluster/shoalapi", []string{"internal/cluster", "internal/cluster/sleep", "internal/cluster/intent"}},
+	{"internal/cluster/shoalapi", []string{"internal/cluster", "internal/cluster/sleep", "internal/cluster/intent",
+		"internal/cluster/httproute"}},
 	{"internal/cluster/intent", []string{"internal/cluster", "internal/cluster/sleep"}},
 	{"internal/cluster/cloudinfo", []string{"internal/cluster"}},
 	{"internal/cluster/published", []string{"internal/cluster", "internal/cluster/cloudinfo"}},
 	{"internal/cluster/mask", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/cluster/preview", []string{"internal/cluster", "internal/cluster/httproute/labels"}},
 	{"internal/monitor/status", []string{"internal/cluster", "internal/cluster/shoalapi", "internal/cluster/intent"}},
-	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once"}},
+	{"internal/cluster/store", []string{"internal/cluster", "internal/cluster/once", "internal/cluster/httproute/..."}},
 	// The engine knows no cluster. Its contract and the network's know no implementation.
 	{"internal/engine", nil},
 	// BuildKit's server stays out of the daemon, whose memory it would take.
@@ -79,9 +80,6 @@ var limits = []limit{
 	{"internal/edge/process", []string{"internal/cluster/httproute", "internal/edge/accesslog", "internal/cluster/sleep"}},
 	{"internal/edge/accesslog", nil},
 	{"internal/edge/dnszone/...", []string{"internal/edge/dnszone"}},
-	// The client uses it too, and must stay light.
-	{"internal/control/doors", []string{"internal/cluster", "internal/cluster/cloudinfo",
-		"internal/cluster/httproute/..."}},
 	// The runner knows no planner. A planner knows no other, except to ask where a task could go or what a slot needs.
 	{"internal/control/reconcile", []string{"internal/cluster", "internal/cluster/store"}},
 	{"internal/control/reconcile/liveness", planner("internal/control/reconcile/service")},
@@ -124,7 +122,7 @@ var limits = []limit{
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},
 	{"cmd/shoal/internal/edge", client("internal/cluster/httproute/labels")},
 	{"cmd/shoal/internal/machines", client("internal/monitor/doctor", "cmd/internal/*")},
-	{"cmd/shoal/internal/deploy/compose", deploying("internal/control/runnable", "internal/control/doors",
+	{"cmd/shoal/internal/deploy/compose", deploying("internal/control/runnable",
 		"internal/cluster/template", "internal/cluster/httproute/labels")},
 	{"cmd/shoal/internal/deploy/...", deploying()},
 	// A prune runs restic on the admin's computer, with a key that no daemon may see.
@@ -135,8 +133,7 @@ var limits = []limit{
 		client("cmd/internal/setup", "internal/monitor/doctor", "internal/network/sockets", "internal/volume/treecopy")},
 	{"cmd/shoal/internal/manual", client("docs")},
 	{"cmd/shoal/internal/stack", client("docs", "cmd/shoal/internal/policy",
-		"internal/cluster/preview", "internal/control/check",
-		"internal/control/doors")},
+		"internal/cluster/preview", "internal/control/check")},
 	{"cmd/shoal/internal/manual/book", nil},
 	{"cmd/shoal/...", client()},
 	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi", "internal/cluster/intent"}},

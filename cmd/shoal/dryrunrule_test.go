@@ -391,12 +391,13 @@ func cmdUnfinishUpgrade(ts *testscript.TestScript, _ bool, _ []string) {
 	ts.Check(err)
 }
 
-// cmdProtect protects a stack in the store, and gives it a loopback port.
+// cmdProtect protects a stack in the store, and gives it a kept restriction.
 func cmdProtect(ts *testscript.TestScript, _ bool, args []string) {
 	_, err := ts.Value("swarm").(*watchedSwarm).store.Update(context.Background(), func(tx *store.Tx) error {
 		stack, _ := store.Get[*cluster.Stack](tx.Snapshot, args[0])
 		stack = cluster.ShallowCopy(stack)
-		stack.IsProtected, stack.LoopbackPorts = true, []cluster.LoopbackPort{{Published: 5432}}
+		stack.IsProtected = true
+		stack.HandRestrictions = []cluster.HandRestriction{{Service: args[0] + "_gone", Part: "ports"}}
 		tx.Write(store.PutBoth(stack))
 		return nil
 	})

@@ -37,7 +37,7 @@ var guides = []struct{ page, commands string }{
 	{"networks", "network"},
 	{"one-off", "debug, port-forward, service run, compose run, compose exec"},
 	{"policies", "policy"},
-	{"ports", "ports, stack restrictions"},
+	{"ports", "ports, unlock, stack restrictions"},
 	{"previews", "stack previews"},
 	{"protect", "stack protect, stack unprotect"},
 	{"reference/compose", "compose config, compose validate"},

@@ -43,6 +43,7 @@ var unwalkedCommands = map[string]string{
 		swarm rotate-keys, swarm backup`,
 	"a scenario of testdata/histories has it, since it needs a state of its own": `node demote, node rm,
 		volume forget, volume recover, stack restrictions, stack sync`,
+	"the property test of exposure has it":                                `unlock`,
 	"the table of operators' inputs has it, since it needs a fingerprint": `env accept`,
 	"it sets up the swarm before a history": `edge enable, backup create, secret create, volume create, console serve,
 		token create`,

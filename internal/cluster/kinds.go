@@ -42,6 +42,7 @@ var kindTable = []struct {
 	{KindVariables, func() Object { return &Variables{} }},
 	{KindMaintenance, func() Object { return &Maintenance{} }},
 	{KindOperation, func() Object { return &Operation{} }},
+	{KindLocks, func() Object { return &Locks{} }},
 }
 
 // Kinds lists every kind of record.

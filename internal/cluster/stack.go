@@ -35,15 +35,12 @@ type Stack struct {
 	// States holds what the stack's restore points name.
 	States   []StackState  `json:",omitempty"`
 	Replaced *ReplacedData `json:",omitempty"`
-	// LoopbackPorts lists the ports that a user has chosen to publish only on 127.0.0.1, although the files give them
-	// no address.
-	LoopbackPorts []LoopbackPort `json:",omitempty"`
-	// HandRestrictions holds what people had closed by hand in services that were removed since. For it and for
-	// LoopbackPorts, the record outlasts the stack's revisions; see ADR 152.
+	// HandRestrictions holds what people had closed by hand in services that were removed since. For it, the record
+	// outlasts the stack's revisions; see ADR 152.
 	HandRestrictions []HandRestriction `json:",omitempty"`
-	// Former holds, oldest first, services as they were when they lost ports or routes. The record outlasts the
-	// revisions for it too; see ADR 151.
-	Former []FormerService `json:",omitempty"`
+	// LoopbackPorts and Former are from version 0.7.0. The upgrade turns them into [Locks].
+	LoopbackPorts []LoopbackPort  `json:",omitempty"`
+	Former        []FormerService `json:",omitempty"`
 	// Missed names the services that should have been running when they were removed, unless that was planned. A name
 	// counts only while its service is absent, and part of the live revision.
 	Missed []string `json:",omitempty"`
@@ -82,7 +79,7 @@ type ExposureSettings struct {
 	Labels map[string]string  `json:",omitempty"`
 }
 
-// FormerService is what the safety checks need to know of a service that was removed, or has lost ports or routes.
+// FormerService is what version 0.7.0 remembers of a service that was removed, or has lost ports or routes.
 type FormerService struct {
 	// Name is the service's full name.
 	Name, Image     string
@@ -94,11 +91,24 @@ type FormerService struct {
 	IsExpected bool `json:",omitempty"`
 }
 
+// Spec returns a spec with all that is known of the service, which was in the stack.
+func (f FormerService) Spec(stack string) swarm.ServiceSpec {
+	spec := swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{Ports: f.Exposure.Ports}}
+	spec.Name, spec.Labels = f.Name, map[string]string{LabelStack: stack}
+	maps.Copy(spec.Labels, f.Exposure.Labels)
+	if f.UsesHostNetwork {
+		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: HostNetwork}}
+	}
+	return spec
+}
+
 // KeepsRestrictions reports whether the stack has restrictions that the next deploy applies beyond its files.
-func (s *Stack) KeepsRestrictions() bool { return len(s.LoopbackPorts)+len(s.HandRestrictions) > 0 }
+func (s *Stack) KeepsRestrictions() bool { return len(s.HandRestrictions) > 0 }
 
 // OutlastsRevisions reports whether the record must stay when the stack is removed.
-func (s *Stack) OutlastsRevisions() bool { return s.KeepsRestrictions() || len(s.Former) > 0 }
+func (s *Stack) OutlastsRevisions() bool {
+	return len(s.HandRestrictions)+len(s.LoopbackPorts)+len(s.Former) > 0
+}
 
 func (*Stack) Kind() Kind                      { return KindStack }
 func (s *Stack) Key() string                   { return s.ID }

@@ -54,8 +54,6 @@ type StackRequest struct {
 	Changes       []store.Event
 	// Specs has what the stack's tasks would run.
 	Specs []*swarm.ServiceSpec
-	// Dropped names the services that have left the stack's files.
-	Dropped []string
 	// ReadsVariables means that a client has made the specs from files. Files is set if those are an operator's.
 	ReadsVariables bool
 	Files          *OperatorInput
@@ -96,12 +94,6 @@ func (all *OperatorInputs) findRefusedChanges(r StackRequest, variables cluster.
 		if err := operator.CheckChange(r.After, change); err != nil {
 			addAll(change, describeRefusedChange(change, err))
 		}
-	}
-
-	// No single change shows a port that loses its bind address on its way to another service.
-	after := ListDoors(r.After, r.Stack).WithDropped(r.Dropped)
-	if err := roles.CheckBindAddresses(ListDoors(r.Before, r.Stack), after); err != nil {
-		addAll(store.Event{}, err.Error())
 	}
 }
 

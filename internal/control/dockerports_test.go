@@ -104,7 +104,7 @@ func TestPortsThatDockerHolds(t *testing.T) {
 	}
 
 	silence = errors.New("no link")
-	mustCreate(t, c, spec("unasked", 1, port(8081, 80)))
+	mustCreate(t, c, spec("unasked", 1, port(8080, 80)))
 }
 
 // An import writes the port that Docker chose into the spec, and the next deploy leaves it open again.

@@ -51,9 +51,8 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 			}
 		}
 
-		had := readFileMiddlewares(tx.Snapshot)
 		putEdge(tx, spec)
-		if _, err := checkFileMiddlewares(ctx, tx.Snapshot, had); err != nil {
+		if _, err := checkLocks(ctx, tx, false); err != nil {
 			return err
 		}
 
@@ -170,7 +169,8 @@ func (c *Control) DisableEdge(ctx context.Context) error {
 			}
 		}
 
-		return nil
+		_, err := checkLocks(ctx, tx, false) // it stores the routes' locks, for when the edge is back
+		return err
 	})
 }
 

@@ -4,18 +4,15 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"sync"
+	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/visible"
-	"shoal.dev/shoal/internal/edge/routes"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 // IsProtected reports whether the named stack is protected.
@@ -32,14 +29,12 @@ func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs
 			stack.Neighbors = append(stack.Neighbors, describeNeighbor(view, snap, s))
 		}
 	}
-
-	stack.FormerNeighbors = listFormerNeighbors(ctx, snap, name)
 	return stack
 }
 
 // describeStackAlone is [DescribeStack] without the other stacks.
 func describeStackAlone(snap *store.Snapshot, name string, specs rollout.Specs) losses.Stack {
-	stack := losses.Stack{Specs: specs, Former: FormerServices(snap, name), Secrets: map[string][]byte{}}
+	stack := losses.Stack{Specs: specs, Secrets: map[string][]byte{}}
 	for _, spec := range specs {
 		for id := range cluster.SecretAndConfigIDs(&spec.TaskTemplate) {
 			if secret, ok := store.Get[*cluster.SecretData](snap, id); ok {
@@ -60,52 +55,32 @@ func describeStackAlone(snap *store.Snapshot, name string, specs rollout.Specs) 
 	}
 	slices.Sort(stack.Checkpointed)
 	stack.Checkpointed = slices.Compact(stack.Checkpointed) // one name can have a record for each node
-
-	stack.IsInMaintenance = snap.Maintenance(name) != nil
 	return stack
 }
 
 func describeNeighbor(view visible.View, snap *store.Snapshot, s *cluster.Service) losses.Neighbor {
 	stack := s.Spec.Labels[cluster.LabelStack]
 	return losses.Neighbor{
-		Spec:            &s.Spec,
-		IsProtected:     IsProtected(snap, stack),
-		IsHidden:        !view.SeesStack(stack),
-		IsInMaintenance: snap.Maintenance(stack) != nil,
+		Spec:        &s.Spec,
+		IsProtected: IsProtected(snap, stack),
+		IsHidden:    !view.SeesStack(stack),
 	}
-}
-
-// listFormerNeighbors returns [losses.Stack.FormerNeighbors] for the named stack.
-func listFormerNeighbors(ctx context.Context, snap *store.Snapshot, name string) (all []losses.FormerNeighbor) {
-	var others []*cluster.Stack
-	for other := range store.List[*cluster.Stack](snap) {
-		if other.ID != name && len(other.Former) > 0 {
-			others = append(others, other)
-		}
-	}
-	slices.SortStableFunc(others, func(a, b *cluster.Stack) int { return b.UpdatedAt.Compare(a.UpdatedAt) })
-
-	view := visible.To(ctx)
-	for _, other := range others {
-		all = append(all, losses.FormerNeighbor{
-			Services:        other.Former,
-			IsInMaintenance: snap.Maintenance(other.ID) != nil,
-			IsHidden:        !view.SeesStack(other.ID),
-		})
-	}
-	return all
 }
 
 // updateUnlessProtected is [Manager.Update] for a request about a single object, as Docker's client sends them. It
-// refuses one that takes something away from a protected stack, and keeps track of what a stack has closed.
+// refuses one that takes something away from a protected stack, or opens a lock.
 func (m *Manager) updateUnlessProtected(ctx context.Context, fn func(*store.Tx) error) error {
-	_, err := m.updateAndWarn(ctx, fn)
+	_, err := m.updateAndWarn(ctx, false, fn)
 	return err
 }
 
 // updateAndWarn is [Manager.updateUnlessProtected] for a request whose response has warnings. It returns what a stack
 // loses by the update of one of its services.
-func (m *Manager) updateAndWarn(ctx context.Context, fn func(*store.Tx) error) (warnings []string, err error) {
+func (m *Manager) updateAndWarn(
+	ctx context.Context,
+	goesBack bool,
+	fn func(*store.Tx) error,
+) (warnings []string, err error) {
 	err = m.Update(ctx, func(tx *store.Tx) error {
 		warnings = nil
 		if err := fn(tx); err != nil {
@@ -114,7 +89,7 @@ func (m *Manager) updateAndWarn(ctx context.Context, fn func(*store.Tx) error) (
 
 		// A deploy is checked as a whole, with what its user allows.
 		if m.isDeploy {
-			return m.trackGuards(tx)
+			return nil
 		}
 
 		events, mayBeProtected := tx.Events(), hasProtectedStack(tx.Snapshot)
@@ -133,16 +108,9 @@ func (m *Manager) updateAndWarn(ctx context.Context, fn func(*store.Tx) error) (
 			}
 		}
 
-		// This comes second, since a protected stack's refusal is better than a route that responds with 503.
-		if err := m.trackGuards(tx); err != nil {
-			return err
-		}
-
-		isOther := func(e store.Event) bool { return e.Kind != cluster.KindService }
-		if changes := slices.DeleteFunc(slices.Clone(events), isOther); len(changes) > 0 {
-			return trackDoors(ctx, tx, changes)
-		}
-		return nil
+		more, err := checkLocks(ctx, tx, goesBack)
+		warnings = append(warnings, more...)
+		return err
 	})
 	return warnings, err
 }
@@ -164,7 +132,7 @@ func reconfiguresStackService(e store.Event) bool {
 // describeLosses returns the losses as warnings of Docker's API.
 func describeLosses(judged []shoalapi.PlanFinding) (warnings []string) {
 	for _, f := range judged {
-		warnings = append(warnings, f.Text+": "+f.Remedy.Text)
+		warnings = append(warnings, strings.TrimSuffix(f.Text+": "+f.Remedy.Text, ": "))
 	}
 	return warnings
 }
@@ -202,13 +170,6 @@ func checkWrite(ctx context.Context, snap *store.Snapshot, e store.Event) ([]sho
 		}
 	}
 
-	if removed, isService := e.Old.(*cluster.Service); isService && e.New == nil {
-		if err := checkRemovalForNeighbors(ctx, snap, removed); err != nil {
-			return nil, err
-		}
-		return nil, checkRemovalOfBalancer(ctx, snap, removed)
-	}
-
 	switch record := e.New.(type) {
 	case *cluster.Service:
 		old, _ := e.Old.(*cluster.Service)
@@ -219,68 +180,6 @@ func checkWrite(ctx context.Context, snap *store.Snapshot, e store.Event) ([]sho
 		}
 	}
 	return nil, nil
-}
-
-// checkRemovalForNeighbors refuses to remove a service whose router guards a path of a protected stack.
-func checkRemovalForNeighbors(ctx context.Context, snap *store.Snapshot, removed *cluster.Service) error {
-	stack := removed.Spec.Labels[cluster.LabelStack]
-	before := losses.Derive(losses.Stack{Specs: rollout.Specs{removed.Spec.Name: removed.Spec}})
-	after := losses.Derive(DescribeStack(ctx, snap, stack, nil))
-
-	caller := check.Caller{IsDockerCommand: true}
-	judged := losses.Judge(caller, losses.CompareForNeighbors(before, after))
-	return caller.RefuseLosses(stack, judged,
-		"If you mean it, remove the route from the Compose file, and deploy it with")
-}
-
-// checkRemovalOfBalancer refuses to remove a service if a router of its stack would then get the load balancer of a
-// protected stack instead, without that stack's checks.
-func checkRemovalOfBalancer(ctx context.Context, snap *store.Snapshot, removed *cluster.Service) error {
-	stack := removed.Spec.Labels[cluster.LabelStack]
-	users := listBalancerUsers(snap, removed)
-	if len(users) == 0 {
-		return nil
-	}
-
-	had := StackSpecs(snap, stack)
-	had[removed.Spec.Name] = removed.Spec
-	before := losses.Derive(losses.Stack{Specs: had})
-	after := losses.Derive(DescribeStack(ctx, snap, stack, StackSpecs(snap, stack)))
-
-	found := losses.CompareForNeighbors(before, after)
-	for i := range found {
-		found[i].Kind = "" // a removal has no --allow
-		found[i].Advice = "first remove " + text.List(users) + ", or the routers there that use the load balancer of " +
-			removed.Spec.Name
-	}
-
-	caller := check.Caller{IsDockerCommand: true}
-	return caller.RefuseLosses(stack, losses.Judge(caller, found), "")
-}
-
-// listBalancerUsers names the services of a removed service's stack whose routers name one of its load balancers, and
-// which the edge still serves.
-func listBalancerUsers(snap *store.Snapshot, removed *cluster.Service) (users []string) {
-	stack := removed.Spec.Labels[cluster.LabelStack]
-	gone, _ := labels.Claimed(removed.Spec.Labels)
-	if stack == "" || len(gone.Services) == 0 || snap.Edge() == nil {
-		return nil
-	}
-
-	blocked := sync.OnceValue(func() routes.Table { return routes.ListBlocked(snap, stack) })
-	for _, s := range snap.StackServices(stack) {
-		defs, _ := labels.Claimed(s.Spec.Labels)
-		for name, r := range defs.Routers {
-			isRouter := func(e *routes.Entry) bool { return e.Route.Name == s.Spec.Name+"/"+name }
-			if gone.Services[r.Service] != nil && s.WantsEdge() && !slices.ContainsFunc(blocked(), isRouter) {
-				users = append(users, s.Spec.Name)
-				break
-			}
-		}
-	}
-
-	slices.Sort(users)
-	return users
 }
 
 // checkServiceLosses checks the creation of a service, for which old is nil, or its update.

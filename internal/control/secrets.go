@@ -263,13 +263,12 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 				return err
 			}
 
-			had := readFileMiddlewares(tx.Snapshot)
 			err = createConfigVersion(ctx, tx, old, spec, newID, cluster.MadeByDeploy)
 			if err != nil || m.isDeploy { // a deploy is checked as a whole, with what its user allows
 				return err
 			}
 
-			_, err = checkFileMiddlewares(ctx, tx.Snapshot, had)
+			_, err = checkLocks(ctx, tx, false)
 			return err
 		}
 
@@ -386,15 +385,9 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 			return err
 		}
 
-		had := readFileMiddlewares(tx.Snapshot)
 		tx.Write(store.Delete(cfg))
 		releaseClaim(tx, cluster.ClaimName(cluster.KindConfig, cfg.Spec.Name), cfg.ID)
-		if m.isDeploy { // a deploy is checked as a whole, with what its user allows
-			return nil
-		}
-
-		_, err = checkFileMiddlewares(ctx, tx.Snapshot, had) // a disabled edge keeps its config
-		return err
+		return nil
 	})
 }
 

@@ -222,8 +222,9 @@ func (m *Manager) createService(
 		}
 	}
 
+	var kept []string
 	var notices []string // from the last attempt
-	err = m.updateUnlessProtected(ctx, func(tx *store.Tx) (err error) {
+	lost, err := m.updateAndWarn(ctx, opts.Back.GoesBack(), func(tx *store.Tx) (err error) {
 		if _, taken := tx.ServiceByName(spec.Name); taken && unnamed {
 			spec.Name += "_" + s.ID[len(s.ID)-6:]
 			s.Spec.Name = spec.Name
@@ -237,6 +238,7 @@ func (m *Manager) createService(
 				"name conflicts with an existing object: service " + have.Spec.Name + " already exists")
 		}
 
+		kept = append(kept, m.keepLocksOfRequest(tx.Snapshot, &s.Spec, opts.Back.GoesBack())...)
 		HideIfSkipped(tx.Snapshot, &s.Spec)
 		if err := policy.Admit(tx.Snapshot, s); err != nil {
 			return err
@@ -260,9 +262,6 @@ func (m *Manager) createService(
 			return err
 		}
 		if err := resolveNetworks(ctx, tx.Snapshot, &s.Spec, nil); err != nil {
-			return err
-		}
-		if err := checkSignInBypass(tx.Snapshot, s, nil, opts); err != nil {
 			return err
 		}
 		if err := checkEdge(tx.Snapshot, s); err != nil {
@@ -307,7 +306,7 @@ func (m *Manager) createService(
 		return out, err
 	}
 
-	out.Warnings = append(out.Warnings, slices.Concat(notices, serviceWarnings(ctx, m.Store.Snapshot(), s, nil))...)
+	out.Warnings = slices.Concat(out.Warnings, kept, notices, lost, serviceWarnings(ctx, m.Store.Snapshot(), s, nil))
 	return out, nil
 }
 

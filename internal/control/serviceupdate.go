@@ -166,7 +166,7 @@ func (m *Manager) updateService(
 	found Lookups,
 ) (warnings []string, err error) {
 	rollback := opts.Rollback == "previous"
-	lost, err := m.updateAndWarn(ctx, func(tx *store.Tx) error {
+	lost, err := m.updateAndWarn(ctx, opts.Back.GoesBack(), func(tx *store.Tx) error {
 		warnings = slices.Clone(found.warnings)
 		old, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
@@ -215,6 +215,8 @@ func (m *Manager) updateService(
 		if ModeName(s.Spec.Mode) != ModeName(old.Spec.Mode) {
 			return errdefs.ErrNotImplemented.WithMessage("service mode change is not allowed")
 		}
+
+		warnings = append(warnings, m.keepLocksOfRequest(tx.Snapshot, &s.Spec, opts.Back.GoesBack())...)
 		if err := admitUpdate(ctx, tx.Snapshot, s, old, opts); err != nil {
 			return err
 		}
@@ -244,9 +246,6 @@ func (m *Manager) updateService(
 			}
 		}
 
-		if err := checkSignInBypass(tx.Snapshot, s, old, opts); err != nil {
-			return err
-		}
 		if err := checkEdge(tx.Snapshot, s); err != nil {
 			return err
 		}

@@ -6,8 +6,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/doors"
-	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/edge/routes"
 )
 
@@ -26,19 +24,6 @@ func checkSignInLabel(snap *store.Snapshot, s, old *cluster.Service) error {
 	}
 	return refusal("service %s has the label %s, which only the edge obeys: run 'shoal edge enable'",
 		s.Spec.Name, cluster.LabelSignIn)
-}
-
-// checkSignInBypass refuses a write that adds a port around a service's sign-in. old may be nil.
-func checkSignInBypass(snap *store.Snapshot, s, old *cluster.Service, opts UpdateOptions) error {
-	switch {
-	case opts.Back == transition.FailedRevision: // it opens nothing, and a refusal would leave the failed revision
-		return nil
-	case opts.Back.ReplacesData(): // nobody can edit a backup, so it gets a warning
-		return nil
-	case old == nil:
-		return doors.CheckSignIn(snap, nil, &s.Spec)
-	}
-	return doors.CheckSignIn(snap, &old.Spec, &s.Spec)
 }
 
 // signInWarnings names the routes of a service at which nobody can sign in, since their host has no HTTPS.

@@ -170,12 +170,11 @@ func (c *Control) RotateConfig(
 
 		spec := old.Clone().(*cluster.Config).Spec
 		spec.Data = data
-		had := readFileMiddlewares(tx.Snapshot)
 		if err := createConfigVersion(ctx, tx, old, spec, id, cluster.MadeByRotate); err != nil {
 			return nil, err
 		}
 
-		warnings, err := checkFileMiddlewares(ctx, tx.Snapshot, had, allow...)
+		warnings, err := checkLocks(ctx, tx, false, allow...)
 		if err != nil {
 			return nil, err
 		}

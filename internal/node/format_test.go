@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/consensus"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/link/pki"
 )
 
@@ -137,6 +138,7 @@ func sampleRecords() []cluster.Object {
 			}},
 		},
 		sampleOperation(at),
+		sampleLocks(),
 		&cluster.Maintenance{ID: "shop", IsOn: true, Spec: cluster.MaintenanceSpec{
 			Page:       "<h1>Back soon</h1>\n",
 			RetryAfter: time.Minute,
@@ -158,7 +160,30 @@ func sampleStack(at time.Time) *cluster.Stack {
 	}
 }
 
-// sampleFollow returns a record whose owner is gone, so that no leader looks at its repository.
+func sampleLocks() *cluster.Locks {
+	route := cluster.Lock{
+		Class:      cluster.LockLogin,
+		Host:       "shop.test",
+		Rule:       "Host(`shop.test`)",
+		Priority:   17,
+		Owner:      "shop_web",
+		Services:   []string{"shop_web"},
+		Exceptions: []cluster.LockException{{Way: "8080/tcp", Service: "shop_web", IsBeside: true}},
+	}
+	port := cluster.Lock{
+		Class:  cluster.LockAddress,
+		Ports:  reach.PortRange{First: 5432, Last: 5432, Protocol: "tcp"},
+		Target: 5432,
+		Owner:  "shop_db",
+		Value:  "127.0.0.1",
+	}
+	return &cluster.Locks{
+		ID:       "shop",
+		Items:    []cluster.Lock{route, port},
+		Unlocked: []cluster.Unlock{{Address: "5432/tcp", IsByAdmin: true}},
+	}
+}
+
 // sampleOperation returns a restart that waits for its first service, and has a century to do so.
 func sampleOperation(at time.Time) *cluster.Operation {
 	return &cluster.Operation{
@@ -176,6 +201,7 @@ func sampleOperation(at time.Time) *cluster.Operation {
 	}
 }
 
+// sampleFollow returns a record whose owner is gone, so that no leader looks at its repository.
 func sampleFollow() *cluster.Follow {
 	return &cluster.Follow{
 		ID:     "shop",
@@ -386,6 +412,7 @@ func forEachRecord(snap *store.Snapshot, add func(cluster.Object)) {
 	addAll[*cluster.Variables](snap, add)
 	addAll[*cluster.Maintenance](snap, add)
 	addAll[*cluster.Operation](snap, add)
+	addAll[*cluster.Locks](snap, add)
 }
 
 func addAll[T cluster.Object](snap *store.Snapshot, add func(cluster.Object)) {

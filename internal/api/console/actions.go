@@ -133,11 +133,10 @@ type call struct {
 	warnings []string
 	findings []shoalapi.PlanFinding
 
-	openDatabases []shoalapi.OpenDatabase
-	removal       shoalapi.Removal // what the stack's stored files tell
-	revocation    shoalapi.Revocation
-	policies      []string
-	plan          *wire.Preview // of a planned action
+	removal    shoalapi.Removal // what the stack's stored files tell
+	revocation shoalapi.Revocation
+	policies   []string
+	plan       *wire.Preview // of a planned action
 }
 
 func (s *Server) servePreview(w http.ResponseWriter, r *http.Request) error {

@@ -23,7 +23,6 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	edit.Stack = c.target.name
 	edit.Allow, edit.ListsLosses = c.input.Allow, c.isDryRun
 	if !c.isDryRun { // the user answers after the preview, whose basis must stay the same
-		edit.LoopbackPorts = c.input.LoopbackPorts
 	}
 
 	program := child.Program{Path: c.server.cfg.Client, Dir: cmp.Or(c.server.cfg.TempDir, os.TempDir())}
@@ -41,7 +40,7 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	switch {
 	case last.Applied:
 		c.warnings = append(c.warnings, last.Warnings...)
-		c.findings, c.openDatabases = append(c.findings, last.Findings...), last.OpenDatabases
+		c.findings = append(c.findings, last.Findings...)
 		c.removal = last.Removal
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):

@@ -65,16 +65,11 @@ func (c *call) describeDryRun(ctx context.Context, id string) (*wire.Preview, er
 		Changes:  view.DescribeChanges(changes, c.base.Records, after),
 		Warnings: c.warnings,
 		Findings: slices.Clone(c.findings),
-
-		OpenDatabases: c.openDatabases,
 	}
 	for i, change := range p.Changes {
 		if change.Kind == "node" { // an outage must not look like routine
 			p.Warnings, p.Changes[i].Notes = append(p.Warnings, change.Notes...), nil
 		}
-	}
-	for _, open := range c.openDatabases { // the page asks about it instead
-		p.Findings = slices.DeleteFunc(p.Findings, func(f shoalapi.PlanFinding) bool { return f.Text == open.Warning() })
 	}
 
 	p.Basis, err = c.hashBasis(changes, p.Changes)
@@ -112,7 +107,7 @@ func checkAccepted(findings []shoalapi.PlanFinding) error {
 // hashBasis leaves out the effects on tasks. Those of a failing service change too often to be confirmed.
 func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Change) (string, error) {
 	input := c.input
-	input.Basis, input.Allow, input.LoopbackPorts = "", nil, nil // the user answers the questions after the preview
+	input.Basis, input.Allow = "", nil // the user answers the questions after the preview
 	basis := []any{input}
 	for _, f := range c.findings {
 		if f.IsLoss() {

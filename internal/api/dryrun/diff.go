@@ -69,6 +69,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(c.diffProtections(), nil),
 		add(diffRecords(c, "maintenance of", summarizeMaintenance)),
 		add(c.listEndedRestrictions(), nil),
+		add(c.listUnlocked(), nil),
 		add(c.diffSleep(), nil),
 		add(c.diffServices()),
 		add(c.diffVolumes()),

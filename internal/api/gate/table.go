@@ -50,6 +50,7 @@ func openRoutes() []route {
 		operator("POST", shoalapi.PathStackProtection),
 		operator("POST", shoalapi.PathStackMaintenance),
 		operator("GET", shoalapi.PathRestrictions),
+		operator("POST", shoalapi.PathUnlock),
 		viewer("GET", shoalapi.PathStackSleep),
 		operator("POST", shoalapi.PathStackSleep),
 		operator("POST", shoalapi.PathStackWake),

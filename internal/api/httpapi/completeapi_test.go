@@ -61,7 +61,7 @@ func seedSwarm(t *testing.T, sw *apitest.Swarm) {
 		&cluster.Volume{ID: "lost", Name: "lost", Home: "gone", Epoch: 1, CopyOn: []string{"node2"}, Reports: replicas},
 		&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "vault", Address: "/vault"}, Password: "hush"},
 		&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "spare", Address: "/spare"}, Password: "hush"},
-		&cluster.Stack{ID: "gone", LoopbackPorts: []cluster.LoopbackPort{{Published: 5432}}},
+		&cluster.Stack{ID: "gone", HandRestrictions: []cluster.HandRestriction{{Service: "gone_web", Part: "ports"}}},
 		&cluster.Image{ID: "sha256:1", Names: []string{"swarm.alt/shop/web"}, Holders: []string{apitest.NodeID}},
 	)
 

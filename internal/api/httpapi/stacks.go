@@ -24,6 +24,7 @@ type Stacks interface {
 
 	KeptRestrictions(ctx context.Context, stack string) ([]shoalapi.KeptRestriction, error)
 	EndKeptRestriction(ctx context.Context, stack, name string) error
+	Unlock(ctx context.Context, r shoalapi.UnlockRequest) (*shoalapi.Unlocked, error)
 
 	Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error)
 	StackProgress(ctx context.Context, name string, known []string) (*shoalapi.StackProgress, error)
@@ -80,6 +81,9 @@ func (a *api) stackRoutes() []route {
 			describe("setStackMaintenance", "Begins or ends the maintenance of a stack's routes").
 			takes(shoalapi.StackMaintenanceRequest{}).returns(shoalapi.StackMaintenance{}),
 
+		post(shoalapi.PathUnlock, with(a.unlock)).onLeader().previewable().
+			describe("unlock", "Lets locked addresses be served without their checks").
+			takes(shoalapi.UnlockRequest{}).returns(shoalapi.Unlocked{}),
 		get(shoalapi.PathRestrictions, with(a.listKeptRestrictions)).previewable().
 			describe("listKeptRestrictions", "Lists the restrictions that outlast the removal of their stacks").
 			query(textParam("stack", "Lists only the restrictions of this stack")).
@@ -164,6 +168,19 @@ func (a *api) protectStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, struct{}{})
+}
+
+func (a *api) unlock(c *call) error {
+	var r shoalapi.UnlockRequest
+	if err := c.readJSON(&r); err != nil {
+		return err
+	}
+
+	out, err := a.Stacks.Unlock(c.Context(), r)
+	if err != nil {
+		return err
+	}
+	return c.writeJSON(http.StatusOK, out)
 }
 
 func (a *api) setStackMaintenance(c *call) error {

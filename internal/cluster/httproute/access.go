@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -50,6 +51,23 @@ type Access struct {
 
 // IsBlocked reports whether the route serves nobody. A route with an [Access] has Blocked set only for older edges.
 func (r *Route) IsBlocked() bool { return r.Blocked && r.Access == Access{} }
+
+// Protects reports whether r restricts a part of what broad serves to anyone. Such a route applies to both schemes,
+// since a login for /admin over one is void if the route for / serves /admin over the other.
+func (r *Route) Protects(broad *Route) bool {
+	shared := func(service string) bool { return slices.Contains(broad.Upstream.Services, service) }
+
+	// The sign-in counts by itself, or adding it to both routes would void the other checks of r.
+	isStricter := (r.IsRestricted() && !broad.IsRestricted()) || (r.Access.SignIn && !broad.Access.SignIn)
+	return isStricter && r.Rule != broad.Rule && slices.ContainsFunc(r.Upstream.Services, shared)
+}
+
+// IsRestricted reports whether the route is blocked, or has a middleware that keeps somebody out.
+func (r *Route) IsRestricted() bool {
+	return r.IsBlocked() || slices.ContainsFunc(r.Middlewares, func(m Middleware) bool {
+		return m.BasicAuth != nil || m.ForwardAuth != nil || m.IPAllowList != nil
+	})
+}
 
 // Maintenance describes the response for a stack that is in maintenance, or that a restore has stopped.
 type Maintenance struct {

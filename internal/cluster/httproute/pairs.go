@@ -37,12 +37,12 @@ func newPairMatcher(matcher string, args []string) (Rule, error) {
 
 	name := textproto.CanonicalMIMEHeaderKey(args[0])
 	match := func(r *Request) bool { return slices.ContainsFunc(r.Header[name], accepts) }
-	return Rule{Match: match}, nil
+	return newCondition(match), nil
 }
 
 // newQueryMatcherV2 reads Query(`a=1`, `b=`) as Traefik 2 does: all must match, and an empty value matches any.
 func newQueryMatcherV2(pairs []string) (Rule, error) {
-	all := Rule{Match: func(*Request) bool { return true }}
+	all := newCondition(func(*Request) bool { return true })
 	for _, pair := range pairs {
 		name, want, ok := strings.Cut(pair, "=")
 		if !ok || strings.Contains(pair, "{") {
@@ -65,7 +65,7 @@ func newQueryMatcher(name string, accepts func(string) bool) Rule {
 		}
 		return false
 	}
-	return Rule{Match: match}
+	return newCondition(match)
 }
 
 func unescapeQuery(text string) string {

@@ -25,6 +25,12 @@ type Request struct {
 // Rule is a parsed condition on requests.
 type Rule struct {
 	Match func(*Request) bool
+	// Covers is Match for a host and a path alone. It answers ifUnknown where more decides, such as a header or a
+	// pattern, so true gives what the rule may match, and false what it is sure to. The host may be a wildcard, or ""
+	// for one that no rule names.
+	Covers func(host, path string, ifUnknown bool) bool
+	// Prefixes lists the literal paths of the rule, including those that it excludes.
+	Prefixes []string
 	// Hosts and Paths list the names, wildcards and paths that the rule asks for.
 	Hosts []string
 	Paths []string
@@ -83,7 +89,11 @@ func (p *ruleParser) parseList(operator string, parse func() (Rule, error), join
 
 func either(a, b Rule) Rule {
 	return Rule{
-		Match:        func(r *Request) bool { return a.Match(r) || b.Match(r) },
+		Match: func(r *Request) bool { return a.Match(r) || b.Match(r) },
+		Covers: func(host, path string, ifUnknown bool) bool {
+			return a.Covers(host, path, ifUnknown) || b.Covers(host, path, ifUnknown)
+		},
+		Prefixes:     append(a.Prefixes, b.Prefixes...),
 		Hosts:        append(a.Hosts, b.Hosts...),
 		Paths:        append(a.Paths, b.Paths...),
 		OnlyHosts:    a.OnlyHosts && b.OnlyHosts,
@@ -95,7 +105,11 @@ func either(a, b Rule) Rule {
 
 func both(a, b Rule) Rule {
 	return Rule{
-		Match:        func(r *Request) bool { return a.Match(r) && b.Match(r) },
+		Match: func(r *Request) bool { return a.Match(r) && b.Match(r) },
+		Covers: func(host, path string, ifUnknown bool) bool {
+			return a.Covers(host, path, ifUnknown) && b.Covers(host, path, ifUnknown)
+		},
+		Prefixes:     append(a.Prefixes, b.Prefixes...),
 		Hosts:        append(a.Hosts, b.Hosts...),
 		Paths:        append(a.Paths, b.Paths...),
 		OnlyHosts:    a.OnlyHosts || b.OnlyHosts,
@@ -108,7 +122,11 @@ func both(a, b Rule) Rule {
 func (p *ruleParser) parseTerm() (Rule, error) {
 	if p.accept("!") {
 		inner, err := p.parseTerm()
-		return Rule{Match: func(r *Request) bool { return !inner.Match(r) }}, err
+		return Rule{
+			Match:    func(r *Request) bool { return !inner.Match(r) },
+			Covers:   func(host, path string, ifUnknown bool) bool { return !inner.Covers(host, path, !ifUnknown) },
+			Prefixes: inner.Prefixes,
+		}, err
 	}
 
 	if p.accept("(") {
@@ -178,25 +196,59 @@ func newMatcher(name, value string) (Rule, error) {
 	case "hostregexp":
 		re, err := regexp.Compile("(?i)" + expandHostTemplate(value))
 		match := func(r *Request) bool { return re.MatchString(r.Host) }
-		return Rule{Match: match, HostPatterns: []string{value}, LimitsHosts: true}, err
+		covers := func(host, _ string, ifUnknown bool) bool {
+			if host == "" || IsWildcard(host) {
+				return ifUnknown
+			}
+			return re.MatchString(host)
+		}
+		return Rule{
+			Match:        match,
+			Covers:       covers,
+			HostPatterns: []string{value},
+			LimitsHosts:  true,
+		}, err
 	case "path":
-		return Rule{Match: func(r *Request) bool { return r.Path == value }, Paths: []string{value}}, checkPath(value)
+		return newPathMatcher(value, func(r *Request) bool { return r.Path == value })
 	case "pathprefix":
-		match := func(r *Request) bool { return strings.HasPrefix(r.Path, value) }
-		return Rule{Match: match, Paths: []string{value}}, checkPath(value)
+		return newPathMatcher(value, func(r *Request) bool { return strings.HasPrefix(r.Path, value) })
 	case "pathregexp":
 		re, err := regexp.Compile(value)
-		return Rule{Match: func(r *Request) bool { return re.MatchString(r.Path) }, Paths: []string{value}}, err
+		rule := newCondition(func(r *Request) bool { return re.MatchString(r.Path) })
+		rule.Paths = []string{value}
+		return rule, err
 	case "method":
-		return Rule{Match: func(r *Request) bool { return strings.EqualFold(r.Method, value) }}, nil
+		return newCondition(func(r *Request) bool { return strings.EqualFold(r.Method, value) }), nil
 	case "clientip":
 		subnet, err := ParseSubnet(value)
-		return Rule{Match: func(r *Request) bool { return subnet.Contains(r.Client) }, NamesClients: true}, err
+		rule := newCondition(func(r *Request) bool { return subnet.Contains(r.Client) })
+		rule.NamesClients = true
+		return rule, err
 	}
 
 	return Rule{}, fmt.Errorf("the edge does not support the matcher %s: "+
 		"use Host, HostRegexp, Path, PathPrefix, PathRegexp, Method, Header, HeaderRegexp, Query, QueryRegexp or "+
 		"ClientIP", name)
+}
+
+// newCondition returns a rule that a literal host and path do not decide.
+func newCondition(match func(*Request) bool) Rule {
+	return Rule{Match: match, Covers: func(_, _ string, ifUnknown bool) bool { return ifUnknown }}
+}
+
+// coverExactly returns the [Rule.Covers] of a matcher that looks only at the host or the path.
+func coverExactly(match func(*Request) bool) func(host, path string, ifUnknown bool) bool {
+	return func(host, path string, _ bool) bool { return match(&Request{Host: host, Path: path}) }
+}
+
+func newPathMatcher(path string, match func(*Request) bool) (Rule, error) {
+	rule := Rule{
+		Match:    match,
+		Covers:   coverExactly(match),
+		Paths:    []string{path},
+		Prefixes: []string{path},
+	}
+	return rule, checkPath(path)
 }
 
 func newHostMatcher(pattern string) (Rule, error) {
@@ -207,6 +259,7 @@ func newHostMatcher(pattern string) (Rule, error) {
 	}
 	return Rule{
 		Match:       match,
+		Covers:      coverExactly(match),
 		Hosts:       []string{host},
 		OnlyHosts:   true,
 		LimitsHosts: true,

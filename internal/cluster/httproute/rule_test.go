@@ -100,5 +100,12 @@ func FuzzParseRule(f *testing.F) {
 		if err == nil && rule.Match(sampleRequest) && rule.OnlyHosts && !slices.ContainsFunc(rule.Hosts, covers) {
 			t.Errorf("the rule matches a host outside %q", rule.Hosts)
 		}
+
+		if host, path := sampleRequest.Host, sampleRequest.Path; err == nil {
+			matches := rule.Match(sampleRequest)
+			if (matches && !rule.Covers(host, path, true)) || (!matches && rule.Covers(host, path, false)) {
+				t.Errorf("Match is %t, and Covers contradicts it", matches)
+			}
+		}
 	})
 }

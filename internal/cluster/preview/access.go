@@ -40,8 +40,8 @@ func narrowEgress(b Bounds, spec *swarm.ServiceSpec) (lost []string) {
 		}
 
 		spec.Labels[cluster.LabelEgress] = intersectEgress(inherited, allowed).String()
-		if renamed := b.Predecessors[spec.Name]; len(renamed) > 0 { // that is a guess, so the user must learn of it
-			return []string{"outbound access beyond that of " + renamed[0].Name + ", which it seems to replace"}
+		if renamed := b.Predecessors[spec.Name]; len(renamed) > 0 {
+			return []string{"outbound access beyond that of " + renamed[0].Name + ", which the preview lacks"}
 		}
 		return nil
 	}

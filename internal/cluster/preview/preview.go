@@ -22,7 +22,8 @@ type Bounds struct {
 	IsEgressChosen bool
 	// Parents holds the parent's services by the names of their counterparts. Only the manager knows them.
 	Parents map[string]*swarm.ServiceSpec
-	// Predecessors holds, for a service without a parent, the parent's services that it may be under another name.
+	// Predecessors holds, for a service without a parent, the parent's services with an egress list that the
+	// preview lacks. It gets all their limits, so a rename lifts none.
 	Predecessors map[string][]*swarm.ServiceSpec
 }
 

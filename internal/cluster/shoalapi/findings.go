@@ -87,5 +87,6 @@ const (
 	ActionRollBackWithData RemedyAction = "rollback-with-data" // take a stack's code and data back
 	ActionRemoveVariables  RemedyAction = "remove-variables"   // delete a stack's stored variables
 	ActionEndRestriction   RemedyAction = "end-restriction"    // end a kept restriction; the targets are it and its stack
+	ActionUnlock           RemedyAction = "unlock"             // unlock the target, which the request itself cannot
 	ActionEndMaintenance   RemedyAction = "end-maintenance"    // end a stack's maintenance
 )

@@ -123,9 +123,8 @@ type StackEdit struct {
 	Prune              bool     `json:",omitempty"`
 	Allow              []string `json:",omitempty"`
 	AcceptCorrections  bool     `json:",omitempty"`
-	// ListsLosses and LoopbackPorts are as in a [Submission].
-	ListsLosses   bool                  `json:",omitempty"`
-	LoopbackPorts []cluster.ServicePort `json:",omitempty"`
+	// ListsLosses is as in a [Submission].
+	ListsLosses bool `json:",omitempty"`
 }
 
 // AllowUnbuilt lets a commit leave a service's `build` unbuilt, as where a pipeline pushes its `image`.
@@ -179,10 +178,9 @@ type ChildReport struct {
 	Applied  bool     `json:",omitempty"`
 	Revision string   `json:",omitempty"`
 	Warnings []string `json:",omitempty"`
-	// Findings and OpenDatabases go with Applied, for an edit. Its Warnings are then only the child's own. With
+	// Findings goes with Applied, for an edit. Its Warnings are then only the child's own. With
 	// Error, Findings has the causes of the edit's refusal.
-	Findings      []PlanFinding  `json:",omitempty"`
-	OpenDatabases []OpenDatabase `json:",omitempty"`
+	Findings []PlanFinding `json:",omitempty"`
 	// Removal goes with Applied, for [StackEdit.DescribesRemoval].
 	Removal Removal `json:"Removal,omitzero"`
 	// Converged and Error end a deploy.

@@ -16,7 +16,7 @@ const (
 	AllowRoutes       = "routes"       // a route disappears, or would be shared
 	AllowInputs       = "inputs"       // a file or a variable is missing, or a stored value is overridden
 	AllowSecrets      = "secrets"      // a secret or stored password of a service with a volume changes
-	AllowRestrictions = "restrictions" // a bind address, an IP allowlist, an egress list or a login gets wider
+	AllowRestrictions = "restrictions" // an IP allowlist, an egress list or a login admits more; it opens no lock
 	AllowOrigin       = "origin"       // the files come from another repository, or another folder of it
 
 	AllowEmptyValues = "empty-values" // the part of AllowInputs in which a variable loses its value

@@ -5,6 +5,7 @@ type Ports struct {
 	Ports []OpenPort
 	// Endpoints lists the services' routes, and the ports that lead around a route's checks.
 	Endpoints []PublicEndpoint `json:",omitempty"`
+	Locks     []Lock           `json:",omitempty"`
 	// Silent lists the nodes whose dropped packets and plain containers are missing.
 	Silent []UncheckedNode `json:",omitempty"`
 }

@@ -15,7 +15,7 @@ const RestrictionMaintenance = "maintenance"
 // also after the stack's removal.
 type KeptRestriction struct {
 	Stack string
-	// Name identifies it within the stack, such as "5432", "web/ports" or "maintenance".
+	// Name identifies it within the stack, such as "web/ports" or "maintenance".
 	Name string
 	// Text describes it, without the values of labels.
 	Text string

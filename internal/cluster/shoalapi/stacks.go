@@ -1,7 +1,6 @@
 package shoalapi
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -91,9 +90,6 @@ type Submission struct {
 	AddedFiles []string `json:",omitempty"`
 	// MissingFiles has the paths of those [StackSource.IgnoredFiles] that the client's clone has never had.
 	MissingFiles []string `json:",omitempty"`
-	// LoopbackPorts is the user's choice among [Submitted.OpenDatabases]. The stack publishes these ports only on
-	// 127.0.0.1, also in later deploys and after its removal, unless an admin gives them an address or an allowlist.
-	LoopbackPorts []cluster.ServicePort `json:",omitempty"`
 
 	// These are kept with the revision. Warnings are the client's own.
 	Files       []cluster.File  `json:",omitempty"`
@@ -165,8 +161,6 @@ type Submitted struct {
 	ShowsLimitations bool         `json:",omitempty"`
 	// EvictedCheckpoints has the numbers of the revisions whose checkpoints make room for the new one.
 	EvictedCheckpoints []int `json:",omitempty"`
-	// OpenDatabases lists the databases' ports that the change opens to anyone, and that could be on 127.0.0.1 instead.
-	OpenDatabases []OpenDatabase `json:",omitempty"`
 	// SetupJobs lists the finished jobs whose work the change may drop. Findings names them too.
 	SetupJobs []SetupJob `json:",omitempty"`
 }
@@ -175,27 +169,6 @@ type Submitted struct {
 type SetupJob struct {
 	// Name and Server are the full names of the two services.
 	Name, Server string
-}
-
-// OpenDatabase is a database's usual port that a service publishes to anyone, where strangers can reach it.
-type OpenDatabase struct {
-	cluster.ServicePort
-	// Program is the database's name, such as "PostgreSQL".
-	Program string
-	// Published is 0 if the swarm chooses the number.
-	Published uint32 `json:",omitempty"`
-	// IsBehindNAT means that the port is on no public address, but a cloud's NAT or load balancer may lead to it.
-	IsBehindNAT bool `json:",omitempty"`
-}
-
-// Warning returns what a deploy says about the port if it stays open.
-func (d OpenDatabase) Warning() string {
-	where := ", on a public address"
-	if d.IsBehindNAT {
-		where = " who reaches a node, as through a cloud's NAT or load balancer"
-	}
-	return fmt.Sprintf("%s publishes %s's port %d to anyone%s: remove the port, or list its clients in the label %s",
-		d.Service, d.Program, d.Target, where, cluster.LabelPublishFrom)
 }
 
 // Stage is a part of a rollout. A service with steps is in two.

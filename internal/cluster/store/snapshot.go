@@ -214,6 +214,9 @@ func (s *Store) beginTx() *Tx {
 	return &Tx{Snapshot: &Snapshot{tables: base.tables.fork(), index: s.index, entryTime: base.entryTime}, base: base}
 }
 
+// Before returns the records without the transaction's writes.
+func (tx *Tx) Before() *Snapshot { return tx.base }
+
 // Events describes the writes so far, each relative to the records before the transaction.
 func (tx *Tx) Events() []Event {
 	events := make([]Event, len(tx.changes))

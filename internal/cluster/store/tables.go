@@ -43,6 +43,8 @@ type index struct {
 	name  string
 	tree  int
 	value func(o cluster.Object) string
+	// values takes the place of value in an index that may have a record under several values.
+	values func(o cluster.Object) []string
 }
 
 // schema describes all tables.
@@ -100,7 +102,9 @@ func newSchema() (s tableSet) {
 			{name: byHostPorts, value: hostPortsMark},
 			{name: bySleep, value: sleepMark},
 			{name: byStack, value: stackMark},
+			{name: byRoute, values: listServiceRouteValues},
 		},
+		cluster.KindLocks: {{name: byRoute, values: listLockRouteValues}},
 		cluster.KindNode:  {{name: byManager, value: managerMark}},
 		cluster.KindClaim: {{name: byReleased, value: releasedMark}},
 		cluster.KindVolume: {
@@ -258,6 +262,11 @@ func (t *tables) put(old, o cluster.Object) {
 	id := o.Key()
 	t.writableTree(tb.primaryTree).Set(id, o)
 	for _, i := range tb.indexes {
+		if i.values != nil {
+			t.replaceValues(&i, old, o)
+			continue
+		}
+
 		oldKey, newKey := "", i.key(o)
 		if old != nil {
 			oldKey = i.key(old)
@@ -278,8 +287,24 @@ func (t *tables) remove(old cluster.Object) {
 	tb := schema.tableFor(old.Kind())
 	t.writableTree(tb.primaryTree).Delete(old.Key())
 	for _, i := range tb.indexes {
-		if oldKey := i.key(old); oldKey != "" {
+		if i.values != nil {
+			t.replaceValues(&i, old, nil)
+		} else if oldKey := i.key(old); oldKey != "" {
 			t.writableTree(i.tree).Delete(oldKey)
+		}
+	}
+}
+
+// replaceValues puts o in the place of old in an index with several values. Either may be nil.
+func (t *tables) replaceValues(i *index, old, o cluster.Object) {
+	if old != nil {
+		for _, value := range i.values(old) {
+			t.writableTree(i.tree).Delete(value + "\x00" + old.Key())
+		}
+	}
+	if o != nil {
+		for _, value := range i.values(o) {
+			t.writableTree(i.tree).Set(value+"\x00"+o.Key(), o)
 		}
 	}
 }

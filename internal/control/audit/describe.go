@@ -12,19 +12,18 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/roles"
 )
 
 // silentKinds lists the records that are written along with others, or whose writers call [Write] themselves.
 var silentKinds = []cluster.Kind{
 	cluster.KindClaim, cluster.KindCredentials, cluster.KindSecretData, cluster.KindCertificate, cluster.KindTask,
-	cluster.KindAlert, cluster.KindNotice, cluster.KindSession, cluster.KindAudit, cluster.KindStack,
+	cluster.KindAlert, cluster.KindNotice, cluster.KindSession, cluster.KindAudit, cluster.KindStack, cluster.KindLocks,
 }
 
 // describe returns the entry for a write. Its Action is empty if the write gets none.
 func describe(e store.Event) (a cluster.Audit) {
 	record := cmp.Or(e.New, e.Old)
-	if record == nil || slices.Contains(silentKinds, e.Kind) || roles.ChangesOnlyGuards(e) {
+	if record == nil || slices.Contains(silentKinds, e.Kind) {
 		return a
 	}
 	if img, ok := e.New.(*cluster.Image); ok && img.Pushed {

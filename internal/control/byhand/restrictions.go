@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/doors"
+	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/losses"
 )
 
@@ -150,7 +150,7 @@ func (c comparison) keepRestrictions(next *swarm.ServiceSpec, r rule) (kept []st
 	return kept
 }
 
-func countRoutes(spec *swarm.ServiceSpec) int { return len(doors.ListOne(spec).RoutesOf(spec.Name)) }
+func countRoutes(spec *swarm.ServiceSpec) int { return len(exposure.ListRoutes(*spec)) }
 
 // reopenPorts adds the ports to a spec that were closed by hand, also under the numbers that next gives them.
 func (c comparison) reopenPorts(spec, next *swarm.ServiceSpec) {

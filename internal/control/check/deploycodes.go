@@ -27,7 +27,6 @@ const (
 	LostRoute          code = "lost-route"          // a route disappears
 	SharedRoute        code = "shared-route"        // two services claim a route or a middleware
 	WiderAccess        code = "wider-access"        // a restriction of who reaches what gets wider
-	LeftMaintenance    code = "left-maintenance"    // a route leaves another stack's maintenance
 	EscapedPolicy      code = "escaped-policy"      // a renamed stack leaves its policy behind
 	HarmsProtected     code = "harms-protected"     // another stack suffers the loss, and is protected
 	NewRules           code = "new-rules"           // the loss may come from an upgrade of Shoal
@@ -48,7 +47,10 @@ const (
 	NetworkSetting    code = "network-setting"    // a network keeps a setting, or has another than it seems
 	AddedEgress       code = "added-egress"       // internal networks give a service an egress label
 	KeptClosed        code = "kept-closed"        // a service keeps a restriction that its file lacks
-	OpenInterval      code = "open-interval"      // a route is open during the rollout or after its failure
+	LockedAddress     code = "locked-address"     // a change would open a lock, or a check has no effect
+	AdminLock         code = "admin-lock"         // the same, and the user may not unlock it
+	KeptAddress       code = "kept-address"       // a port gets a bind address that its file lacks
+	OpenAddress       code = "open-address"       // an address is unlocked, or new and without a check
 	FailedRevision    code = "failed-revision"    // a failed revision's code stays, or may have changed data
 	RepeatedMigration code = "repeated-migration" // an unchanged service runs its migrations again
 	LastingMigration  code = "lasting-migration"  // a rollback leaves a migration in the data

@@ -45,7 +45,7 @@ func RefuseFindings(judged []shoalapi.PlanFinding) error {
 			line += ": " + f.Remedy.Text
 		}
 		if f.Remedy.Allow != "" {
-			line += ". If you mean it, add --allow " + f.Remedy.Allow
+			line += ". If you mean it, add " + shoalapi.FormatAllowFlags([]string{f.Remedy.Allow})
 		}
 		lines = append(lines, line)
 	}
@@ -64,8 +64,28 @@ func (c Caller) RefuseLosses(stack string, judged []shoalapi.PlanFinding, howToA
 	if c.IsProtected {
 		lines[0] = "stack " + stack + " is protected, and refuses this change:"
 	}
-	if values := shoalapi.ListAllowValues(refused, refusal); howToAllow != "" && !slices.Contains(values, "") {
-		lines = append(lines, howToAllow+" --allow "+strings.Join(values, ","))
+
+	var locked []string
+	var others []shoalapi.PlanFinding
+	who := "first run"
+	for _, f := range refused {
+		if f.Remedy.Action == shoalapi.ActionUnlock {
+			locked = append(locked, f.Remedy.Targets...)
+		} else {
+			others = append(others, f)
+		}
+		if f.Code == AdminLock {
+			who = "first have an admin run"
+		}
+	}
+	locked = slices.Compact(slices.Sorted(slices.Values(locked)))
+	if len(locked) > 0 {
+		lines = append(lines, "If you mean it, "+who+":", "  "+shoalapi.FormatUnlockCommand(stack, locked...))
+	}
+
+	values := shoalapi.ListAllowValues(others, refusal)
+	if howToAllow != "" && len(values) > 0 && !slices.Contains(values, "") {
+		lines = append(lines, howToAllow+" "+shoalapi.FormatAllowFlags(values))
 	}
 	return Refuse(strings.Join(append(lines, Guide), "\n"), refused)
 }

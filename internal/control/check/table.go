@@ -14,7 +14,6 @@ const (
 	NothingToRemove   shoalapi.FindingCode = "nothing-to-remove"  // no service is stopped
 	FailedMigration   shoalapi.FindingCode = "failed-migration"   // a migration has the code of a failed revision
 	FreshFiles        shoalapi.FindingCode = "fresh-files"        // a start-first restart cannot keep a container's files
-	UncoveredPath     shoalapi.FindingCode = "uncovered-path"     // a removal takes the login from a path
 	MissingVariables  shoalapi.FindingCode = "missing-variables"  // the caller's folder lacks values that a removal deletes
 	UnstoredVariables shoalapi.FindingCode = "unstored-variables" // the same for a caller without a folder
 	AdminSettings     shoalapi.FindingCode = "admin-settings"     // an operator could not deploy a service again
@@ -51,7 +50,6 @@ var table = map[shoalapi.FindingCode]row{
 	NothingToRemove:   {note, note, note},
 	FailedMigration:   {warning, warning, warning},
 	FreshFiles:        {warning, warning, warning},
-	UncoveredPath:     {question, question, question},
 	MissingVariables:  {question, refusal, refusal},
 	UnstoredVariables: {warning, warning, warning},
 	AdminSettings:     {warning, warning, warning},
@@ -84,7 +82,6 @@ var table = map[shoalapi.FindingCode]row{
 	LostRoute:          {mayAsk, mayAsk, refusal},
 	SharedRoute:        {mayAsk, mayAsk, refusal},
 	WiderAccess:        {mayAsk, mayAsk, refusal},
-	LeftMaintenance:    {warning, warning, warning}, // a stack cannot be put into maintenance before it has a route
 	EscapedPolicy:      {mayAsk, mayAsk, refusal},
 	HarmsProtected:     {refusal, refusal, refusal},
 	NewRules:           {refusal, refusal, refusal}, // the user may have changed nothing, and would not look
@@ -102,7 +99,10 @@ var table = map[shoalapi.FindingCode]row{
 	NetworkSetting:    {warning, warning, warning},
 	AddedEgress:       {note, note, note},
 	KeptClosed:        {warning, warning, warning},
-	OpenInterval:      {warning, warning, warning},
+	LockedAddress:     {refusal, refusal, refusal},
+	KeptAddress:       {note, note, note},
+	AdminLock:         {refusal, refusal, refusal},
+	OpenAddress:       {note, note, note},
 	FailedRevision:    {warning, warning, warning},
 	RepeatedMigration: {warning, warning, warning},
 	LastingMigration:  {warning, warning, warning},

@@ -12,7 +12,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -45,21 +44,18 @@ func findPredecessors(
 	services []swarm.ServiceSpec,
 	kept []string,
 ) map[string][]*swarm.ServiceSpec {
-	var added []*swarm.ServiceSpec
-	gone := maps.Clone(parents)
-	for _, spec := range services {
-		delete(gone, spec.Name)
-		if parents[spec.Name] == nil {
-			added = append(added, &spec)
+	var gone []*swarm.ServiceSpec
+	for _, name := range slices.Sorted(maps.Keys(parents)) {
+		stays := slices.ContainsFunc(services, func(spec swarm.ServiceSpec) bool { return spec.Name == name })
+		if parents[name].Labels[cluster.LabelEgress] != "" && !stays && !slices.Contains(kept, name) {
+			gone = append(gone, parents[name])
 		}
 	}
 
 	predecessors := map[string][]*swarm.ServiceSpec{}
-	for _, name := range slices.Sorted(maps.Keys(gone)) {
-		if old := gone[name]; old.Labels[cluster.LabelEgress] != "" && !slices.Contains(kept, name) {
-			for _, heir := range doors.FindEgressHeirs(old, added) {
-				predecessors[heir.Name] = append(predecessors[heir.Name], old)
-			}
+	for _, spec := range services {
+		if parents[spec.Name] == nil {
+			predecessors[spec.Name] = gone
 		}
 	}
 	return predecessors
@@ -95,9 +91,13 @@ func Bounds(snap *store.Snapshot, p *cluster.Preview) preview.Bounds {
 	}
 
 	// While production is down, it sets the same bounds as when it ran.
-	if parent, exists := store.Get[*cluster.Stack](snap, p.Parent); exists {
-		for name, spec := range doors.ListExpected(parent.Former) {
-			b.Parents[p.OwnName(name)] = &spec
+	if record, exists := store.Get[*cluster.Locks](snap, p.Parent); exists {
+		for _, lock := range record.Items {
+			if lock.Class == cluster.LockEgress {
+				spec := &swarm.ServiceSpec{}
+				spec.Name, spec.Labels = lock.Owner, map[string]string{cluster.LabelEgress: lock.Value}
+				b.Parents[p.OwnName(lock.Owner)] = spec
+			}
 		}
 	}
 	for _, s := range snap.StackServices(p.Parent) {

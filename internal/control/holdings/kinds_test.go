@@ -25,7 +25,7 @@ func TestEveryKindIsJudged(t *testing.T) {
 		cluster.KindNode, cluster.KindService, cluster.KindTask, cluster.KindNetwork, cluster.KindClaim,
 		cluster.KindConfig, cluster.KindAudit, cluster.KindVolume, cluster.KindAlert, cluster.KindAlertRule,
 		cluster.KindSilence, cluster.KindNotice, cluster.KindImage, cluster.KindPolicy, cluster.KindStack,
-		cluster.KindPreview, cluster.KindMaintenance, cluster.KindOperation,
+		cluster.KindPreview, cluster.KindMaintenance, cluster.KindOperation, cluster.KindLocks,
 	}
 
 	judged := slices.Concat(ended, listed, replacedByRotateKeys, withoutCredentials)

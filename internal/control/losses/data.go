@@ -13,7 +13,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/doors"
 )
 
 // location identifies data: a volume with an optional subpath, or a folder of the host.
@@ -99,7 +98,7 @@ func comparePath(old *service, target string, before, after *Inventory) (_ Loss,
 			loss.Advice = "mount a volume with `name: " + had.volume + "` there"
 		}
 
-		isCertain := s == same || doors.RunsSameProgram(old.spec, s.spec)
+		isCertain := s == same || runsSameProgram(old.spec, s.spec)
 		if isImplicit && isCertain && had.isWrittenVolume() && gets.isWrittenVolume() {
 			loss.Code, loss.Kind = check.ReplacedVolume, shoalapi.AllowNewPaths
 		}
@@ -175,7 +174,7 @@ func findLeftoverWriter(s *service, target string, after *Inventory) []Loss {
 	l := s.data[target].location
 	for _, left := range after.services {
 		// Such as a tool with volumes_from, which `compose run` deploys without replicas.
-		isIdleTool := s.isStopped() && !doors.MayRunSameProgram(s.spec, left.spec)
+		isIdleTool := s.isStopped() && !mayRunSameProgram(s.spec, left.spec)
 		if left.isLeftover && !left.isStopped() && !isIdleTool && left.writesAt(target, l) {
 			return []Loss{{
 				Code: check.LeftoverWriter,
@@ -198,7 +197,7 @@ func findNeighborWriters(s *service, target string, neighbors ...*service) (foun
 		}
 
 		// Unrelated programs share folders of the host on purpose, such as /var/log.
-		isCopy := s.shortName() == n.shortName() && doors.MayRunSameProgram(s.spec, n.spec)
+		isCopy := s.shortName() == n.shortName() && mayRunSameProgram(s.spec, n.spec)
 		if l.volume == "" && !isCopy {
 			continue
 		}
@@ -222,7 +221,7 @@ func findNeighborWriters(s *service, target string, neighbors ...*service) (foun
 // its program. hasTakenOver means that the copy was created after the stop. Otherwise the two have shared the data
 // before, which the code of the loss says.
 func CompareStart(stopped, spec *swarm.ServiceSpec, n Neighbor, hasTakenOver bool) (found []Loss) {
-	if cluster.IsStopped(n.Spec) || !doors.MayRunSameProgram(spec, n.Spec) {
+	if cluster.IsStopped(n.Spec) || !mayRunSameProgram(spec, n.Spec) {
 		return nil
 	}
 
@@ -250,4 +249,19 @@ func CompareStart(stopped, spec *swarm.ServiceSpec, n Neighbor, hasTakenOver boo
 		}
 	}
 	return found
+}
+
+// runsSameProgram reports whether two services have images of one repository, or the very same built image.
+func runsSameProgram(a, b *swarm.ServiceSpec) bool {
+	imageA, imageB := cluster.ImageOf(a), cluster.ImageOf(b)
+	id := cluster.SwarmImageID(imageA)
+	isBuilt := strings.Trim(strings.TrimPrefix(id, "sha256:"), "0") != "" // a plan has zeros until the build
+	isSameBuild := isBuilt && id == cluster.SwarmImageID(imageB)
+	return isSameBuild || cluster.Repository(imageA) == cluster.Repository(imageB)
+}
+
+// mayRunSameProgram also accepts any two built images, whose repositories are named after their services.
+func mayRunSameProgram(a, b *swarm.ServiceSpec) bool {
+	areBuilt := cluster.IsSwarmImage(cluster.ImageOf(a)) && cluster.IsSwarmImage(cluster.ImageOf(b))
+	return areBuilt || runsSameProgram(a, b)
 }

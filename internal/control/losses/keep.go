@@ -2,7 +2,6 @@ package losses
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 
@@ -10,14 +9,32 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
+	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/policy"
-	"shoal.dev/shoal/internal/lib/reach"
 )
 
 // KeepRestrictions changes back, the spec to which a service returns, so that it opens nothing that the current spec
 // has closed. It returns the names of the restrictions that it has carried over.
 func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
-	widened, exposure := FindWidened(current, back), cluster.ExposureOf(current)
+	return KeepParts(back, current, exposure.CompareSpecs(current, back))
+}
+
+// FindWidened returns the parts of a service's exposure that admit more in an earlier spec than in the current one, or
+// 0. Those are the parts that a way back to the earlier spec must not take back.
+func FindWidened(current, earlier *swarm.ServiceSpec) cluster.ExposurePart {
+	return joinParts(exposure.CompareSpecs(current, earlier))
+}
+
+func joinParts(widenings []exposure.Widening) (parts cluster.ExposurePart) {
+	for _, w := range widenings {
+		parts |= w.Part
+	}
+	return parts
+}
+
+// KeepParts is [KeepRestrictions] for only some of what back would widen.
+func KeepParts(back, current *swarm.ServiceSpec, widenings []exposure.Widening) (kept []string) {
+	widened := joinParts(widenings)
 	if widened.Has(cluster.PartPortLimits) {
 		kept = append(kept, "label "+cluster.LabelBalancer)
 	}
@@ -32,10 +49,10 @@ func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
 		}
 	}
 	earlierPorts := cluster.PortsOf(back)
-	exposure.ApplyTo(back, parts)
+	cluster.ExposureOf(current).ApplyTo(back, parts)
 	keepTargets(back, earlierPorts)
 
-	if keepEgress(back, current) {
+	if widened.Has(cluster.PartEgress) && keepEgress(back, current) {
 		kept = append(kept, "egress list")
 	}
 
@@ -47,11 +64,11 @@ func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
 	return kept
 }
 
-// keepEgress gives back the egress list of current if that is narrower, and reports whether it has.
+// keepEgress gives back the egress list of current, and reports whether it can have one.
 func keepEgress(back, current *swarm.ServiceSpec) bool {
 	// A task without a network of its own would not start with an egress list.
 	joinsNetwork := containerOf(back).Labels[cluster.LabelNetworkOf] != ""
-	if !widensEgress(current, back) || joinsNetwork || cluster.UsesNetwork(&back.TaskTemplate, cluster.HostNetwork) {
+	if joinsNetwork || cluster.UsesNetwork(&back.TaskTemplate, cluster.HostNetwork) {
 		return false
 	}
 
@@ -89,8 +106,7 @@ func KeepClosed(back, written, current *swarm.ServiceSpec) (kept []string) {
 	wasClosed := func(p swarm.PortConfig) bool { return publishes(written, p) && !publishes(current, p) }
 	if slices.ContainsFunc(cluster.PortsOf(back), wasClosed) {
 		kept = append(kept, "closed ports")
-		back.EndpointSpec.Ports = slices.DeleteFunc(back.EndpointSpec.Ports, wasClosed)
-		dropUnusedAllowlists(back)
+		exposure.RemovePorts(back, wasClosed)
 	}
 
 	had, has := cluster.ExposureOf(written), cluster.ExposureOf(current)
@@ -117,19 +133,6 @@ func copyLabel(to, from map[string]string, key string) {
 	if value, ok := from[key]; ok {
 		to[key] = value
 	}
-}
-
-// dropUnusedAllowlists removes the allowlists of ports that a spec does not publish, which would make it invalid.
-func dropUnusedAllowlists(spec *swarm.ServiceSpec) {
-	maps.DeleteFunc(spec.Labels, func(key, _ string) bool {
-		if !strings.HasPrefix(key, cluster.LabelPublishFrom+".") {
-			return false
-		}
-
-		alone, _ := cluster.PortPublishingOf(map[string]string{key: string(reach.Nobody)}) // validated with the spec
-		isNamed := func(p swarm.PortConfig) bool { return alone.SourcesOf(p) == reach.Nobody }
-		return !slices.ContainsFunc(cluster.PortsOf(spec), isNamed)
-	})
 }
 
 func publishes(spec *swarm.ServiceSpec, port swarm.PortConfig) bool {

@@ -1,6 +1,6 @@
 // Package losses finds what a change takes away from a stack. It is pure.
 //
-// [Derive] says what a stack has: its data, routes, inputs, secrets, restrictions and origin. [Compare] lists what one
+// [Derive] says what a stack has: its data, routes, inputs, secrets and origin. [Compare] lists what one
 // such result has and the next one lacks. Each loss has a code, which package check judges.
 //
 // Package stacks applies them to deploys and rollbacks, package control to requests for a single service or secret,
@@ -19,14 +19,14 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/doors"
+	"shoal.dev/shoal/internal/control/exposure"
 )
 
 // maxNames is how many names one sentence lists.
 const maxNames = 5
 
-// hiddenService stands for a service whose name the user may not learn.
-const hiddenService = "a service of another stack"
+// HiddenService stands for a service whose name the user may not learn.
+const HiddenService = "a service of another stack"
 
 // Stack is a stack before or after a change.
 type Stack struct {
@@ -34,10 +34,6 @@ type Stack struct {
 	Specs map[string]swarm.ServiceSpec
 	// Leftovers names those that are not part of the deploy, and keep running.
 	Leftovers []string
-	// Dropped names the services that have left its files. Only those after a change matter.
-	Dropped []string
-	// Former holds its services as they were when they lost ports or routes. Only those before a change matter.
-	Former []cluster.FormerService
 	// Inputs is nil if they are unknown.
 	Inputs *cluster.Inputs
 	// MayLackMounts means that its specs have placeholders for some mounts. It matters only after a change.
@@ -54,9 +50,6 @@ type Stack struct {
 	Volumes []*cluster.Volume
 	// Neighbors lists the swarm's other services. Only those after a change matter.
 	Neighbors []Neighbor
-	// FormerNeighbors lists what other stacks have lost, the last changed first. Only those after a change matter.
-	FormerNeighbors []FormerNeighbor
-	IsInMaintenance bool
 }
 
 // Neighbor is a service outside the stack.
@@ -64,31 +57,19 @@ type Neighbor struct {
 	Spec *swarm.ServiceSpec
 	// IsProtected means that its stack is protected, and IsHidden that the user may not learn its name.
 	IsProtected, IsHidden bool
-	IsInMaintenance       bool
 }
 
 // Inventory is what a stack has.
 type Inventory struct {
 	services     []*service // sorted by name
-	doors        *doors.Doors
 	inputs       *cluster.Inputs
 	isFromGit    bool
 	stored       []cluster.Variable
 	checkpointed []string
 	volumes      []*cluster.Volume
-	dropped      []string
-	// expected holds the removed services that are still in the files. They have only a name and a part of a spec.
-	expected []*service
-	// pruned is like expected, for the services that have left the files with an egress list.
-	pruned []*service
 	// neighbors is derived on demand, because only a new route or volume can collide with them.
-	neighbors    func() []*service
-	rawNeighbors []Neighbor
-
-	former          []cluster.FormerService
-	formerNeighbors []FormerNeighbor
-	isInMaintenance bool
-	mayLackMounts   bool
+	neighbors     func() []*service
+	mayLackMounts bool
 }
 
 // service is one service's part of an [Inventory].
@@ -100,7 +81,7 @@ type service struct {
 
 	data    map[string]storage // by path
 	secrets map[string]secret  // by the file or variable that holds it
-	routes  []*doors.Door
+	routes  []exposure.Route
 }
 
 // Loss is something that a change takes away.
@@ -109,14 +90,18 @@ type Loss struct {
 	// Kind is the value of --allow that passes it, or "" if none does.
 	Kind         string
 	Text, Advice string
-	// Action is the request that the Advice names, if it names one.
+	// Action is the request that the Advice names, if it names one. Target, which may be "", is its object.
 	Action shoalapi.RemedyAction
+	Target string
 }
 
 // Judge returns the losses as findings, with their severities for a caller.
 func Judge(caller check.Caller, found []Loss) (judged []shoalapi.PlanFinding) {
 	for _, l := range found {
 		remedy := shoalapi.Remedy{Text: l.Advice, Allow: l.Kind, Action: l.Action}
+		if l.Target != "" {
+			remedy.Targets = []string{l.Target}
+		}
 		judged = append(judged, caller.Judge(shoalapi.PlanFinding{Code: l.Code, Text: l.Text, Remedy: remedy}))
 	}
 	return judged
@@ -133,10 +118,12 @@ func chooseCode(usual shoalapi.FindingCode, isProtected bool) shoalapi.FindingCo
 // Derive returns what a stack has. The result refers to the specs, which must not change while it is in use.
 func Derive(stack Stack) *Inventory {
 	has := &Inventory{inputs: stack.Inputs, stored: stack.Stored, checkpointed: stack.Checkpointed}
-	has.isFromGit, has.dropped, has.rawNeighbors = stack.IsFromGit, stack.Dropped, stack.Neighbors
-	has.volumes, has.former, has.mayLackMounts = stack.Volumes, stack.Former, stack.MayLackMounts
-	has.formerNeighbors, has.isInMaintenance = stack.FormerNeighbors, stack.IsInMaintenance
-	has.doors = doors.List(nil, stack.Specs).WithFormer(stack.Former).WithDropped(stack.Dropped)
+	has.isFromGit, has.volumes, has.mayLackMounts = stack.IsFromGit, stack.Volumes, stack.MayLackMounts
+
+	routes := map[string][]exposure.Route{}
+	for _, r := range exposure.ListRoutes(slices.Collect(maps.Values(stack.Specs))...) {
+		routes[r.Service] = append(routes[r.Service], r)
+	}
 	for _, name := range sortedKeys(stack.Specs) {
 		spec := new(stack.Specs[name])
 		has.services = append(has.services, &service{
@@ -145,22 +132,8 @@ func Derive(stack Stack) *Inventory {
 			isLeftover: slices.Contains(stack.Leftovers, name),
 			data:       deriveData(spec),
 			secrets:    deriveSecrets(spec, stack.Secrets),
-			routes:     has.doors.RoutesOf(name),
+			routes:     routes[name],
 		})
-	}
-
-	expected := doors.ListExpected(stack.Former)
-	for _, name := range sortedKeys(expected) {
-		if has.find(name) == nil {
-			has.expected = append(has.expected, &service{spec: new(expected[name]), name: name})
-		}
-	}
-
-	pruned := doors.ListPrunedWithEgress(stack.Former)
-	for _, name := range sortedKeys(pruned) {
-		if _, isExpected := expected[name]; !isExpected && has.find(name) == nil {
-			has.pruned = append(has.pruned, &service{spec: new(pruned[name]), name: name})
-		}
 	}
 
 	has.neighbors = sync.OnceValue(func() (all []*service) {
@@ -170,7 +143,7 @@ func Derive(stack Stack) *Inventory {
 				name:        n.describe(),
 				isProtected: n.IsProtected,
 				data:        deriveData(n.Spec),
-				routes:      doors.ListOne(n.Spec).RoutesOf(n.Spec.Name),
+				routes:      exposure.ListRoutes(*n.Spec),
 			}
 			all = append(all, s)
 		}
@@ -194,24 +167,14 @@ func Compare(before, after *Inventory) []Loss {
 		compareCredentials(before, after),
 		compareRoutes(before, after),
 		findSharedRoutes(before, after),
-		compareDoors(before, after),
-		compareNeighborsDoors(before, after, false),
-		findMovedHosts(before, after),
-		findMovedPorts(before, after),
-		findMovesToHostNetwork(before, after),
-		compareEgress(before, after),
+		findUnhidden(before, after),
 	)
-}
-
-// CompareForNeighbors is the part of [Compare] in which the removal of a service opens other stacks' routes.
-func CompareForNeighbors(before, after *Inventory) []Loss {
-	return compareNeighborsDoors(before, after, true)
 }
 
 func (n Neighbor) describe() string {
 	switch {
 	case n.IsHidden:
-		return hiddenService
+		return HiddenService
 	case n.IsProtected:
 		return n.Spec.Name + " of the protected stack " + n.Spec.Labels[cluster.LabelStack]
 	}
@@ -236,16 +199,8 @@ func findSuccessors(old *service, before, after *Inventory) []*service {
 		return []*service{same}
 	}
 
-	return slices.DeleteFunc(listNewServices(before, after), func(s *service) bool {
-		return !doors.MayRunSameProgram(old.spec, s.spec)
-	})
-}
-
-// listNewServices returns the services that the stack has not had, and has not expected back.
-func listNewServices(before, after *Inventory) []*service {
 	return slices.DeleteFunc(slices.Clone(after.services), func(s *service) bool {
-		isExpected := slices.ContainsFunc(before.expected, func(e *service) bool { return e.name == s.name })
-		return before.find(s.name) != nil || isExpected
+		return before.find(s.name) != nil || !mayRunSameProgram(old.spec, s.spec)
 	})
 }
 

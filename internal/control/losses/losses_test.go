@@ -99,16 +99,6 @@ func TestCompareSpecs(t *testing.T) {
 		site   = " shoal.http=a.test"
 		router = " traefik.http.routers.r.tls=true traefik.http.routers.r.rule="
 		host   = router + "Host(`a.test`)"
-		admin  = host + "&&PathPrefix(`/admin`)"
-		uses   = " traefik.http.routers.r.middlewares="
-		list   = " traefik.http.middlewares.m.ipallowlist.sourcerange="
-		office = uses + "m" + list + "10.0.0.0/24"
-		chain  = uses + "c traefik.http.middlewares.c.chain.middlewares="
-		local  = " 81:80 shoal.publish.address.81=127.0.0.1"
-
-		signIn   = " shoal.http.sign-in=true"
-		balancer = " traefik.http.services.b.loadbalancer.server.port=80"
-		alias    = " traefik.http.routers.x.rule=Host(`b.test`) traefik.http.routers.x.service=b"
 	)
 	built := func(name, digit string) string {
 		return " image=" + cluster.StackImageName("s", name) + "@sha256:" + strings.Repeat(digit, 64)
@@ -155,43 +145,7 @@ func TestCompareSpecs(t *testing.T) {
 		{"a leftover's route", "s_web" + site, "s_web?" + site + "; s_app" + site, "routes"},
 		{"a second checkout", "", "s_web" + host + "; p_web" + site, "routes*"},
 		{"a path below a neighbor", "", "s_web" + site + "/blog; p_web" + site, ""},
-
-		{"a lost bind address", "s_db" + local, "s_db 81:80", "restrictions"},
-		{"the same on another port", "s_db" + local, "s_db 82:80", "restrictions"},
-		{"the same in another service", "s_db" + local, "s_pg 81:80", "restrictions"},
-		{"a closed port", "s_db" + local, "s_db", ""},
-		{"no egress list", "s_db shoal.egress=none", "s_db", "restrictions"},
-		{"the same, renamed and built", "s_w shoal.egress=none", "s_worker" + built("worker", "1"), "restrictions"},
-		{"a sidecar that leaves its egress list", "s_vpn shoal.egress=none; s_w shoal.network-of=vpn",
-			"s_vpn shoal.egress=none; s_w", "restrictions"},
-		{"one that takes it along", "s_vpn shoal.egress=none; s_w shoal.network-of=vpn",
-			"s_vpn shoal.egress=none; s_w shoal.egress=none", ""},
-		{"another program in its place", "s_w shoal.egress=none", "s_cache image=redis", ""},
-		{"a lost allowlist", "s_web" + host + office, "s_web" + host, "restrictions"},
-		{"a narrower one", "s_web" + host + office, "s_web" + host + uses + "m" + list + "10.0.0.7", ""},
-		{"one that moves into a chain", "s_web" + host + office, "s_web" + host + office + chain + "m,c", ""},
-		{"one that others use", "s_web" + list + "10.0.0.7", "s_web" + list + "10.0.0.0/8", "restrictions"},
-		{"one that a protected stack uses", "s_web" + list + "10.0.0.7",
-			"s_web" + list + "10.0.0.0/8; p_web" + host + uses + "m", "restrictions restrictions*"},
-		{"a route to a neighbor's closed site", "", "s_web" + alias + "; p_web" + host + office + balancer,
-			"restrictions*"},
-		{"the same with its allowlist", "", "s_web" + alias + " traefik.http.routers.x.middlewares=m; p_web" +
-			host + office + balancer, ""},
-		{"the same, deployed again", "s_web" + alias, "s_web" + alias + "; p_web" + host + office + balancer, ""},
-		{"a route to a neighbor's open site", "", "s_web" + alias + "; p_web" + host + balancer, ""},
-		{"a route around a neighbor's /admin", "", "s_web" + alias + "; t_web" + site + admin + office + balancer,
-			"restrictions"},
-		{"a path below a neighbor's sign-in", "", "s_api" + site + "/api; p_web" + site + signIn, "restrictions*"},
-		{"the same with a sign-in", "", "s_api" + site + "/api" + signIn + "; p_web" + site + signIn, ""},
-		{"an open path of that sign-in", "",
-			"s_api" + site + "/api; p_web" + site + signIn + " shoal.http.sign-in.open=/api", ""},
-		{"a site around a neighbor's /admin", "", "s_web" + site + "; p_admin" + admin + office, ""},
-		{"a site beside a router for all hosts", "", "s_web" + site + "; p_web" + router + "PathPrefix(`/`)" + office, ""},
-		{"a neighbor's path without its guard", "s_gate" + admin + office, "s_gate; p_web" + site, "routes restrictions*"},
-		{"the same with another program", "s_gate image=gate" + admin + office, "s_gate image=gate; p_web" + site, "routes"},
-		{"a login from elsewhere", "s_web" + host + uses + "sso", "s_web" + host, "restrictions"},
-		{"a path without its router", "s_web" + site + admin + office, "s_web" + site, "restrictions"},
-		{"an open second host", "s_web" + host + office, "s_web shoal.http=b.test" + host + office, "restrictions"},
+		{"a hidden route that appears", "s_web shoal.edge=false" + site, "s_web" + site, "restrictions"},
 	} {
 		if got := summarize(stackOf(c.before), stackOf(c.after)); got != c.want {
 			t.Errorf("%s: got the losses %q, want %q", c.name, got, c.want)
@@ -251,15 +205,10 @@ func TestCompareInputs(t *testing.T) {
 func TestLossesAreExactlyWhatIsTakenAway(t *testing.T) {
 	const always = "; s_# 8#:80 traefik.http.routers.r#.rule=Host(`r#.test`) traefik.http.routers.o#.rule=Host(`o#.test`)"
 	kinds := map[string]string{
-		"v#:/d":                              "data",
-		"/srv/#:/e":                          "data",
-		":/f":                                "data",
-		"shoal.http=h#.test":                 "routes",
-		"shoal.egress=none":                  "restrictions",
-		"shoal.publish.from=10.0.0.0/8":      "restrictions",
-		"shoal.publish.address.8#=127.0.0.1": "restrictions",
-
-		"traefik.http.routers.r#.middlewares=sso": "restrictions",
+		"v#:/d":              "data",
+		"/srv/#:/e":          "data",
+		":/f":                "data",
+		"shoal.http=h#.test": "routes",
 	}
 	settings := rapid.SliceOfDistinct(rapid.SampledFrom(sortedKeys(kinds)), rapid.ID)
 

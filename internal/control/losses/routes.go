@@ -1,27 +1,23 @@
 package losses
 
 import (
+	"cmp"
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/doors"
+	"shoal.dev/shoal/internal/control/exposure"
 )
 
 // Routes are compared by address, so their names and the labels' syntax can change.
 
-func hasAddress(routes []*doors.Door, address string) bool {
-	return slices.ContainsFunc(routes, func(r *doors.Door) bool { return r.Router.IsOnEdge && r.Address == address })
+func hasAddress(routes []exposure.Route, address string) bool {
+	return slices.ContainsFunc(routes, func(r exposure.Route) bool { return r.Address == address })
 }
-
-func hasHTTPS(r *doors.Door) bool { return slices.Contains(r.Router.Schemes, "https") }
-
-// reachesTasks reports whether the edge serves a route, and does more than redirect.
-func reachesTasks(r *doors.Door) bool { return r.Router.IsOnEdge && len(r.Services) > 0 }
 
 // compareRoutes finds the addresses that the stack no longer serves.
 func compareRoutes(before, after *Inventory) (found []Loss) {
-	var remaining []*doors.Door
+	var remaining []exposure.Route
 	for _, s := range after.services {
 		remaining = append(remaining, s.routes...)
 	}
@@ -30,15 +26,14 @@ func compareRoutes(before, after *Inventory) (found []Loss) {
 		var lost []string
 		for _, old := range s.routes {
 			// Another service's wider route would get the requests too, but does not know what to do with them.
-			replaces := func(r *doors.Door) bool {
-				return r.Router.IsOnEdge && (r.Address == old.Address || (r.Owner == s.name && r.Covers(old)))
+			replaces := func(r exposure.Route) bool {
+				return r.Address == old.Address || (r.Service == s.name && r.Covers(old))
 			}
-			keepsHTTPS := func(r *doors.Door) bool { return hasHTTPS(r) && replaces(r) }
+			keepsHTTPS := func(r exposure.Route) bool { return r.HasHTTPS && replaces(r) }
 			switch {
-			case !old.Router.IsOnEdge:
 			case !slices.ContainsFunc(remaining, replaces):
 				lost = append(lost, old.Address)
-			case hasHTTPS(old) && !slices.ContainsFunc(remaining, keepsHTTPS):
+			case old.HasHTTPS && !slices.ContainsFunc(remaining, keepsHTTPS):
 				lost = append(lost, old.Address+" over HTTPS")
 			}
 		}
@@ -57,9 +52,9 @@ func compareRoutes(before, after *Inventory) (found []Loss) {
 // between both, or send all to one.
 func findSharedRoutes(before, after *Inventory) (found []Loss) {
 	for _, s := range after.services {
-		had := before.doors.RoutesOf(s.name)
-		added := slices.DeleteFunc(slices.Clone(s.routes), func(r *doors.Door) bool {
-			return !reachesTasks(r) || hasAddress(had, r.Address)
+		had := cmp.Or(before.find(s.name), &service{}).routes
+		added := slices.DeleteFunc(slices.Clone(s.routes), func(r exposure.Route) bool {
+			return !r.Forwards || hasAddress(had, r.Address)
 		})
 		if len(added) == 0 {
 			continue
@@ -88,9 +83,9 @@ func findSharedRoutes(before, after *Inventory) (found []Loss) {
 	return found
 }
 
-func listCommonAddresses(routes []*doors.Door, other *service) (common []string) {
+func listCommonAddresses(routes []exposure.Route, other *service) (common []string) {
 	for _, r := range other.routes {
-		if reachesTasks(r) && hasAddress(routes, r.Address) {
+		if r.Forwards && hasAddress(routes, r.Address) {
 			common = append(common, r.Address)
 		}
 	}

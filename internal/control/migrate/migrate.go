@@ -28,7 +28,7 @@ var (
 	// openingSteps run under each new leader while the upgrade is unfinished.
 	openingSteps = []step{findUnacceptedVariables, recordReplacedData, forgetReplacedData, markEarlierRules}
 	// finishingSteps are numbered from 1 by [cluster.Swarm.NextMigration].
-	finishingSteps = []step{removeVersionLabels, recordBorrowers}
+	finishingSteps = []step{removeVersionLabels, recordBorrowers, storeLocks, forgetFormerServices, forgetRemovedGuards}
 )
 
 // Open migrates the records as far as the release before can read them, or goes on with an interrupted
@@ -122,7 +122,7 @@ func runStep(ctx context.Context, records *store.Store, s step) error {
 					return err
 				}
 
-				tx.Write(store.PutSpec(record))
+				tx.Write(chooseWrite(record))
 				size += len(encoded)
 				if size >= maxEntrySize {
 					break
@@ -135,6 +135,16 @@ func runStep(ctx context.Context, records *store.Store, s step) error {
 		}
 	}
 	return nil
+}
+
+func chooseWrite(record cluster.Object) store.Change {
+	switch {
+	case record.GetMeta().Version.Index == 0:
+		return store.Create(record)
+	case record.Kind() == cluster.KindEdge: // steps change its state too
+		return store.PutBoth(record)
+	}
+	return store.PutSpec(record)
 }
 
 func setProgress(ctx context.Context, records *store.Store, level, nextStep int) error {

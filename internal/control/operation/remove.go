@@ -13,8 +13,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/doors"
-	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -32,7 +30,6 @@ func (p *planner) planServiceRemoval(chosen []*cluster.Service) [][]cluster.Oper
 	}
 
 	p.checkProtection()
-	p.findUncoveredPaths(services)
 	return p.orderEnd(services, cluster.OperationRemove)
 }
 
@@ -47,7 +44,6 @@ func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 	if p.request.Removal.DeletesVolumes && len(p.graph.services)+len(p.Revisions) == 0 {
 		return p.addDataRemoval(nil, p.planKeptSecretsRemoval())
 	}
-	p.findUncoveredPaths(p.graph.services)
 
 	stages := p.orderEnd(p.graph.services, cluster.OperationRemove)
 	if p.request.Removal.IsStackRm || len(stages) == 0 {
@@ -85,24 +81,6 @@ func (p *planner) checkProtection() {
 	if control.IsProtected(p.Snap, p.Stack) {
 		unprotect := shoalapi.Remedy{Action: shoalapi.ActionUnprotect, Targets: []string{p.Stack}}
 		p.find(check.ProtectedStack, unprotect, "stack %s is protected", p.Stack)
-	}
-}
-
-// findUncoveredPaths finds the paths that lose their login with a service, because the requests for /admin then go to
-// the service that has the rest of the host name.
-func (p *planner) findUncoveredPaths(services []*cluster.Service) {
-	removed, others := map[string]swarm.ServiceSpec{}, map[string]swarm.ServiceSpec{}
-	isRemoved := newServiceSet(services)
-	for s := range visible.List[*cluster.Service](p.Reader, p.Snap) {
-		if isRemoved[s.ID] {
-			removed[s.Spec.Name] = s.Spec
-		} else {
-			others[s.Spec.Name] = s.Spec
-		}
-	}
-
-	for _, sentence := range doors.DescribeUncovered(removed, others) {
-		p.find(check.UncoveredPath, shoalapi.Remedy{Text: doors.UncoveredAdvice}, "%s", sentence)
 	}
 }
 

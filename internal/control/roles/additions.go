@@ -13,7 +13,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -43,7 +42,6 @@ func (f fence) checkAdditions(old, spec *swarm.ServiceSpec) error {
 		f.checkFreezeKept(old, spec),
 		f.checkImages(old, spec),
 		f.checkPorts(old, spec),
-		checkServiceAddresses(old, spec),
 		f.checkAliases(old, spec),
 		f.checkRoutes(old, spec),
 	)
@@ -214,35 +212,6 @@ func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
 		}
 	}
 	return nil
-}
-
-// checkServiceAddresses lets an operator narrow the addresses on which a port is published, but not widen them.
-func checkServiceAddresses(old, spec *swarm.ServiceSpec) error {
-	if len(portsOf(spec)) == 0 {
-		return nil
-	}
-
-	_, err := findLiftedAddress(doors.ListOne(old), doors.ListOne(spec))
-	return err
-}
-
-// CheckBindAddresses returns a PermissionDenied error if a change of a whole stack widens a bind address. Unlike the
-// check of a single write, it sees a port that moves to another service, or that returns after its removal.
-func CheckBindAddresses(before, after *doors.Doors) error {
-	if service, err := findLiftedAddress(before, after); err != nil {
-		return denied("service %s needs an admin: %s", service, err)
-	}
-	return nil
-}
-
-func findLiftedAddress(before, after *doors.Doors) (service string, err error) {
-	for _, o := range doors.FindOpenings(before, after) {
-		if o.Check.Kind == doors.BindAddress && o.Door.Port != nil {
-			return o.Door.Owner, fmt.Errorf("publishing port %d on more addresses than its label %s allows",
-				o.Door.PortNumber(), cluster.LabelPublishAddress)
-		}
-	}
-	return "", nil
 }
 
 // IsSwarmPort reports whether the swarm itself uses a port, or does so by default.

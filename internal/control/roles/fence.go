@@ -41,7 +41,7 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 	}
 
 	switch e.Kind {
-	case cluster.KindClaim, cluster.KindCredentials, cluster.KindSecretData, cluster.KindAudit:
+	case cluster.KindClaim, cluster.KindCredentials, cluster.KindSecretData, cluster.KindAudit, cluster.KindLocks:
 		return nil // written along with something that is checked
 	case cluster.KindTask:
 		if t := cmp.Or(e.New, e.Old).(*cluster.Task); t.IsOneOff() {
@@ -49,10 +49,6 @@ func (p Person) CheckChange(snap *store.Snapshot, e store.Event) error {
 		}
 		if isRotatedTask(e) {
 			return nil // written along with its service
-		}
-	case cluster.KindEdge:
-		if ChangesOnlyGuards(e) {
-			return nil // written along with a service
 		}
 	case cluster.KindImage:
 		return p.checkImageChange(snap, e)
@@ -89,24 +85,6 @@ func isRotatedTask(e store.Event) bool {
 	rest, had := t.Clone().(*cluster.Task), old.Spec.ContainerSpec
 	rest.Spec.ContainerSpec.Secrets, rest.Spec.ContainerSpec.Configs = had.Secrets, had.Configs
 	return sameEncoding(rest, old)
-}
-
-// ChangesOnlyGuards reports whether a change gives the edge other [cluster.Edge.RemovedGuards] or
-// [cluster.Edge.ClosedRouters], and nothing else.
-func ChangesOnlyGuards(e store.Event) bool {
-	old, _ := e.Old.(*cluster.Edge)
-	edge, _ := e.New.(*cluster.Edge)
-	if old == nil || edge == nil {
-		return false
-	}
-	if sameEncoding(old.RemovedGuards, edge.RemovedGuards) && slices.Equal(old.ClosedRouters, edge.ClosedRouters) {
-		return false
-	}
-
-	rest := *edge
-	rest.Meta, rest.StateVersion = old.Meta, old.StateVersion
-	rest.RemovedGuards, rest.ClosedRouters = old.RemovedGuards, old.ClosedRouters
-	return sameEncoding(&rest, old)
 }
 
 func (p Person) checkStackChange(snap *store.Snapshot, e store.Event) error {
@@ -263,10 +241,7 @@ func (f fence) checkHeld(e store.Event) error {
 func (f fence) checkRollout(e store.Event) error {
 	old, _ := e.Old.(*cluster.Stack)
 	stack, _ := e.New.(*cluster.Stack)
-	switch {
-	case old == nil && len(stack.Former) > 0 && len(stack.Outcomes) == 0 && stack.Rollout == nil:
-		return nil // written along with a service of a stack that only Docker's client has deployed
-	case old == nil || stack == nil:
+	if old == nil || stack == nil {
 		return errors.ErrUnsupported
 	}
 

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/dataverdict"
-	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -66,26 +66,30 @@ func (v *View) Undo(t *Trouble) UndoPlan {
 		plan = v.planUndo(t, bound)
 	}
 
-	v.keepMovedRestrictions(&plan)
+	v.keepPortsClosed(&plan)
 	v.bringFilesBack(t, &plan)
 	return plan
 }
 
-// keepMovedRestrictions keeps closed what the failed revision has both closed and given to another service.
-func (v *View) keepMovedRestrictions(plan *UndoPlan) {
-	current, back := Specs{}, map[string]*swarm.ServiceSpec{}
+// keepPortsClosed takes the ports out of an undo that the failed revision has removed, and keeps those narrow that it
+// has narrowed under another service's name.
+func (v *View) keepPortsClosed(plan *UndoPlan) {
+	current := Specs{}
 	for name, s := range v.services {
 		inForce, _ := s.InForce()
 		current[name] = inForce.Spec
 	}
-	for _, c := range plan.Changes {
-		c.Spec = cluster.CloneSpec(c.Spec) // that of a pruned service belongs to the rollout's record
-		back[c.Name] = c.Spec
-	}
 
-	for _, restriction := range losses.KeepMovedRestrictions(back, current) {
-		if !slices.Contains(plan.KeptRestrictions, restriction) {
-			plan.KeptRestrictions = append(plan.KeptRestrictions, restriction)
+	for _, c := range plan.Changes {
+		if c.Spec == nil {
+			continue
+		}
+
+		c.Spec = cluster.CloneSpec(c.Spec) // that of a pruned service belongs to the rollout's record
+		for _, restriction := range exposure.KeepPortsClosed(c.Spec, current) {
+			if kept := restriction + " of " + c.Name; !slices.Contains(plan.KeptRestrictions, kept) {
+				plan.KeptRestrictions = append(plan.KeptRestrictions, kept)
+			}
 		}
 	}
 }
@@ -160,8 +164,9 @@ func (v *View) planUndo(t *Trouble, bound map[string]string) (plan UndoPlan) {
 	return plan
 }
 
-// listChangesToUndo returns the rollout's changes. A rollout takes over the removals of the revision that it supersedes.
-// If that revision has created a service in the place of a removed one, the service counts as created by this rollout.
+// listChangesToUndo returns the rollout's changes. A rollout takes over the removals of the revision that it
+// supersedes. If that revision has created a service in the place of a removed one, the service counts as created by
+// this rollout.
 func (v *View) listChangesToUndo(pruned []*cluster.ServiceChange) []*cluster.ServiceChange {
 	changes := slices.Clone(v.rollout.Changes)
 	for _, name := range slices.Sorted(maps.Keys(v.services)) {

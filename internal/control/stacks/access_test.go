@@ -67,7 +67,7 @@ func TestLaterStageKeepsARestrictionAddedMeanwhile(t *testing.T) {
 func TestRevisionMayLiftAnEarlierRestriction(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1, serving(80), labeled(cluster.LabelPublishFrom, "none")))
-		r.submit(part("web", 2, serving(80), migrating))
+		r.submitAll(unlocking(stackOf(part("web", 2, serving(80), migrating)), "8080/tcp"))
 		r.updateByHand("s_web", labeled("note", "unrelated"))
 		r.end("s_web.pre-start.1", 0)
 

@@ -16,7 +16,6 @@ import (
 	"shoal.dev/shoal/internal/control/byhand"
 	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/dataverdict"
-	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
@@ -162,36 +161,7 @@ func (d draft) keepChangesByHand(ctx context.Context, sub *submission) handMerge
 		service.Spec, m.merged[name] = merged, merged
 		sub.Services = append(sub.Services, service)
 	}
-
-	if sub.cause.ReplacesData() && !request.MayWiden {
-		m.keepMovedRestrictions(snap, sub)
-	}
 	return m
-}
-
-// keepMovedRestrictions keeps closed what later revisions have both closed and given to another service.
-func (m handMerge) keepMovedRestrictions(snap *store.Snapshot, sub *submission) {
-	current, back := control.StackSpecs(snap, sub.stack), map[string]*swarm.ServiceSpec{}
-	for name := range current {
-		if !sub.leavesService(snap, name) {
-			back[name] = nil
-		}
-	}
-	for _, service := range sub.Services {
-		back[service.Spec.Name] = cluster.CloneSpec(&service.Spec)
-	}
-
-	kept := losses.KeepMovedRestrictions(back, current)
-	if len(kept) == 0 {
-		return
-	}
-
-	for i := range sub.Services {
-		spec := *back[sub.Services[i].Spec.Name]
-		sub.Services[i].Spec, m.merged[spec.Name] = spec, spec
-	}
-	sub.restoreNotes = append(sub.restoreNotes, fmt.Sprintf("This stays in force, unless you add --allow %s: the %s.",
-		shoalapi.AllowRestrictions, text.List(kept)))
 }
 
 // addKeptRestrictions gives the submitted specs the restrictions by hand of removed services. The revision records the

@@ -267,7 +267,7 @@ func TestRollbackTakesAnotherCountAndWidensIfAllowed(t *testing.T) {
 		r.submit(part("web", 2, serving(80), withReplicas(2)))
 		r.editByHand("s_web", withReplicas(3), labeled(cluster.LabelPublishFrom, "none"))
 
-		request := shoalapi.Rollback{Allow: []string{shoalapi.AllowRestrictions}}
+		request := shoalapi.Rollback{Allow: []string{shoalapi.AllowRestrictions, shoalapi.UnlockPrefix + "8080/tcp"}}
 		out, err := r.stacks.RollBackStack(r.Context(), "s", request)
 		if err != nil {
 			r.Fatal(err)

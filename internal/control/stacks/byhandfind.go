@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/byhand"
 	"shoal.dev/shoal/internal/control/dataverdict"
+	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/rollout"
 )
@@ -94,22 +95,6 @@ func (r knownRevision) hasKeptRestrictionsOf(service string) bool {
 	})
 }
 
-// addMovedRestrictions returns a spec of the live revision as the automatic rollback of r has written it, if r had
-// given its ports or routes to another service.
-func (r knownRevision) addMovedRestrictions(spec *swarm.ServiceSpec, live rollout.Specs) swarm.ServiceSpec {
-	back := map[string]*swarm.ServiceSpec{}
-	for name := range r.specs {
-		back[name] = nil
-	}
-	for name, other := range live {
-		back[name] = cluster.CloneSpec(&other)
-	}
-
-	back[spec.Name] = cluster.CloneSpec(spec)
-	losses.KeepMovedRestrictions(back, r.specs)
-	return *back[spec.Name]
-}
-
 // isAhead reports whether a revision's rollout has not come to its change of a service.
 func (h *handChanges) isAhead(r knownRevision, service string) bool {
 	if h.stack.Rollout == nil || r.ID != h.stack.Latest().ID {
@@ -130,7 +115,9 @@ func (h *handChanges) describeService(
 	name, known := s.Spec.Name, byhand.Service{Live: &s.Spec}
 	for _, r := range revisions {
 		if known.Deployed != nil && r.hasKeptRestrictionsOf(name) {
-			known.Leftovers = append(known.Leftovers, r.addMovedRestrictions(known.Deployed, revisions[0].specs))
+			closed := cluster.CloneSpec(known.Deployed)
+			exposure.KeepPortsClosed(closed, r.specs)
+			known.Leftovers = append(known.Leftovers, *closed)
 			known.KeptRestrictions = true
 		}
 

@@ -61,6 +61,15 @@ func (d draft) put(write func(*store.Tx)) {
 	*d.err = cmp.Or(*d.err, err)
 }
 
+// putAll is [draft.put] for finished changes.
+func (d draft) putAll(changes []store.Change) {
+	d.put(func(tx *store.Tx) {
+		for _, change := range changes {
+			tx.Write(change)
+		}
+	})
+}
+
 // editService applies edit to a copy of a service, if that exists, and writes it.
 func (d draft) editService(id string, edit func(*cluster.Service)) {
 	d.put(func(tx *store.Tx) {

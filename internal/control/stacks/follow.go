@@ -169,7 +169,7 @@ func (c *Controller) Follow(ctx context.Context, stack string, r shoalapi.Follow
 // normalizeAllow returns the sorted values of --allow, which must be among the known ones.
 func normalizeAllow(allow, known []string) ([]string, error) {
 	for _, name := range allow {
-		if !slices.Contains(known, name) {
+		if !slices.Contains(known, name) && !shoalapi.IsUnlock(name) {
 			return nil, invalidArgument("invalid value %.50q for --allow: it takes %s", name, text.List(known))
 		}
 	}

@@ -39,7 +39,6 @@ func (d draft) findInputs(ctx context.Context, sub *submission, m handMerge, bef
 		Stack:          sub.stack,
 		Before:         before,
 		After:          after,
-		Dropped:        sub.listDropped(before),
 		ReadsVariables: sub.isFromFiles(),
 		Files:          sub.findOperatorFiles(),
 		IsRestore:      sub.cause.ReplacesData(),

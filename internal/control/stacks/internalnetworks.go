@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/check"
+	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/policy"
 )
 
@@ -101,7 +102,8 @@ func (s *submission) checkInternalPorts(spec, open *swarm.ServiceSpec) error {
 
 // isMeantForShoal reports whether a port is on 127.0.0.1, or has an allowlist. Even "any" shows that the user means it.
 func isMeantForShoal(spec *swarm.ServiceSpec, port swarm.PortConfig) bool {
-	return isOnlyOnLoopback(spec, port) || control.HasLabelFor(spec, cluster.LabelPublishFrom, port)
+	return exposure.IsOnlyOnLoopback(spec, port) ||
+		exposure.HasLabelFor(spec, cluster.LabelPublishFrom, exposure.RangeOf(port))
 }
 
 // closeEgress takes a service's outbound access away. ofPolicy is the egress list of the stack's policy, or "".

@@ -42,7 +42,7 @@ func TestFilesDoNotOutlastAChangeOfPrivilegesOrEgress(t *testing.T) {
 
 				for _, options := range [][]specOption{{labeled(label, value)}, nil} {
 					before := r.task("s_db")
-					r.submit(part("db", 1, options...))
+					r.submitAll(unlocking(stackOf(part("db", 1, options...)), "s_db"))
 					if after := r.task("s_db"); after.ID == before.ID || after.Files.From != "" {
 						t.Errorf("got task %s with the files of %q, want a new one with fresh files",
 							after.ID, after.Files.From)

@@ -21,8 +21,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// What people have closed outside a stack's files outlasts the stack: a maintenance, the answers of loopbackports.go,
-// and the restrictions by hand. `stack rm` and `compose down` are a series of requests for single services, also from
+// What people have closed outside a stack's files outlasts the stack: a maintenance, and the restrictions by hand.
+// `stack rm` and `compose down` are a series of requests for single services, also from
 // Docker's client, so each removal of a service saves that service's part. See ADR 152.
 
 const (
@@ -46,16 +46,6 @@ func keepRestrictionsOf(stack *cluster.Stack, s *cluster.Service, found *handCha
 		return r.Service == name && (known.Deployed != nil || byhand.Kept(r).IsLiftedBy(&s.Spec))
 	})
 	stack.HandRestrictions = slices.Concat(others, byhand.ListKept(known, found.changes[name]))
-
-	// Once an admin's file has opened a port, an operator must be able to deploy that file again.
-	isOverruled := func(answer cluster.LoopbackPort) bool {
-		isOpenIn := func(spec *swarm.ServiceSpec) bool {
-			isOpen := func(p swarm.PortConfig) bool { return !isOnlyOnLoopback(spec, p) }
-			return slices.ContainsFunc(listAnsweredPorts(answer, spec, false), isOpen)
-		}
-		return isOpenIn(&s.Spec) && (known.Deployed == nil || isOpenIn(known.Deployed))
-	}
-	stack.LoopbackPorts = distinctLoopbackPorts(slices.DeleteFunc(slices.Clone(stack.LoopbackPorts), isOverruled))
 }
 
 // checkRoomToKeep refuses a stack's next record if its kept restrictions exceed a bound. Dropping the oldest instead
@@ -65,7 +55,7 @@ func checkRoomToKeep(ctx context.Context, snap *store.Snapshot, stack *cluster.S
 		return nil
 	}
 
-	encoded, _ := store.Marshal([]any{stack.LoopbackPorts, stack.HandRestrictions}) // it is plain data
+	encoded, _ := store.Marshal(stack.HandRestrictions) // it is plain data
 	if len(encoded) > maxKeptSize {
 		return refusal("stack %s can keep %d KB of restrictions: move some into its files and deploy those, or end "+
 			"some.\nTo list them: shoal stack restrictions %[1]s", stack.ID, maxKeptSize>>10)
@@ -166,21 +156,11 @@ func (s *submission) repeatHandRestrictions(snap *store.Snapshot) (own map[strin
 			}
 			*spec = *restricted
 			s.report(check.KeptClosed,
-				"%s keeps what was closed by hand before its removal (%s): put that into the Compose file, "+
-					"or the next deploy undoes it", spec.Name, describeSettings(r))
+				"%s keeps what was closed by hand before its removal (%s): put that into the Compose file",
+				spec.Name, describeSettings(r))
 		}
 	}
 	return own, nil
-}
-
-// storeKeptRestrictions puts what a submission leaves of the kept restrictions into the stack's record.
-func (s *submission) storeKeptRestrictions(ctx context.Context, snap *store.Snapshot, stack *cluster.Stack) error {
-	hasMore := len(s.loopbackPorts) > len(stack.LoopbackPorts)
-	stack.LoopbackPorts, stack.HandRestrictions = s.loopbackPorts, s.handRestrictions
-	if !hasMore {
-		return nil
-	}
-	return checkRoomToKeep(ctx, snap, stack)
 }
 
 // findSuccessors returns the submitted specs that take the place of a removed service.
@@ -260,9 +240,6 @@ func (c *Controller) restrictService(ctx context.Context, spec *swarm.ServiceSpe
 
 	sub := &submission{stack: name, cause: transition.Forward}
 	sub.Services = []shoalapi.SubmittedService{{Spec: *spec}}
-	if err := sub.applyAnswers(ctx, snap); err != nil {
-		return nil, err
-	}
 	if _, err := sub.repeatHandRestrictions(snap); err != nil {
 		return nil, err
 	}
@@ -303,20 +280,10 @@ func ListKeptRestrictions(snap *store.Snapshot, stack string) []shoalapi.KeptRes
 	if snap.Maintenance(stack) != nil {
 		add(shoalapi.RestrictionMaintenance, "visitors get the maintenance page")
 	}
-	for _, answer := range listLoopbackPorts(snap, stack) {
-		add(nameLoopbackPort(stack, answer), describeLoopbackPort(snap, stack, answer))
-	}
 	for _, r := range listHandRestrictions(snap, stack) {
 		add(nameHandRestriction(stack, r), "closed by hand: "+describeSettings(r))
 	}
 	return slices.Compact(all)
-}
-
-func nameLoopbackPort(stack string, answer cluster.LoopbackPort) string {
-	if answer.Published != 0 {
-		return fmt.Sprint(answer.Published)
-	}
-	return fmt.Sprint(strings.TrimPrefix(answer.Service, stack+"_"), "/", answer.Target)
 }
 
 func nameHandRestriction(stack string, r cluster.HandRestriction) string {
@@ -347,10 +314,6 @@ func (c *Controller) EndKeptRestriction(ctx context.Context, stackName, name str
 		}
 
 		stack := loadStack(tx.Snapshot, stackName)
-		answers := slices.DeleteFunc(listLoopbackPorts(tx.Snapshot, stackName), func(a cluster.LoopbackPort) bool {
-			return nameLoopbackPort(stackName, a) == name
-		})
-		stack.LoopbackPorts = distinctLoopbackPorts(answers)
 		stack.HandRestrictions = slices.DeleteFunc(stack.HandRestrictions, func(r cluster.HandRestriction) bool {
 			return nameHandRestriction(stackName, r) == name
 		})

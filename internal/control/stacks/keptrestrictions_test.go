@@ -11,7 +11,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
 )
 
 var onPostgresPort = publishingPorts([2]uint32{5432, 5432})
@@ -62,105 +61,12 @@ func (r stackRig) wantLabel(service, key, want string) {
 	}
 }
 
-func (r stackRig) answerLoopback() {
-	r.Helper()
-	first := stackOf(part("db", 1, onPostgresPort))
-	first.LoopbackPorts = postgresPort
-	r.submitAll(first)
-}
-
-func TestALoopbackAnswerBelongsToItsPort(t *testing.T) {
-	for name, change := range map[string]func(stackRig){
-		"rename": func(r stackRig) { r.submitAs(r.asOperator(), part("pg", 1, onPostgresPort)) },
-		"rename and another number": func(r stackRig) {
-			r.submitAs(r.asOperator(), part("pg", 1, publishingPorts([2]uint32{15432, 5432})))
-		},
-		"a proxy takes the port": func(r stackRig) {
-			r.submit(part("db", 1), part("pg", 1, publishingPorts([2]uint32{5432, 6432})))
-		},
-		"a deploy without it in between": func(r stackRig) {
-			r.submit(part("web", 1))
-			r.submit(part("pg", 1, onPostgresPort))
-		},
-		"down": func(r stackRig) {
-			r.takeDown(r.asOperator())
-			r.submitAs(r.asOperator(), part("pg", 1, onPostgresPort))
-		},
-		"Docker's client": func(r stackRig) {
-			r.takeDown(r.Context())
-			spec := part("pg", 1, onPostgresPort).Spec
-			if _, err := r.stacks.CreateService(r.Context(), spec, control.UpdateOptions{}); err != nil {
-				r.Fatal(err)
-			}
-		},
-		"the port is added by hand": func(r stackRig) {
-			r.submit(part("pg", 1))
-			old, spec := r.service("s_pg"), part("pg", 1, onPostgresPort).Spec
-			_, err := r.stacks.UpdateService(r.asOperator(), old.ID, old.Version.Index, spec, control.UpdateOptions{})
-			if err != nil {
-				r.Fatal(err)
-			}
-		},
-	} {
-		for _, level := range []int{cluster.Level, cluster.Level} {
-			t.Run(fmt.Sprint(name, " at level ", level), func(t *testing.T) {
-				withPublicNodes(t, func(r stackRig) {
-					r.answerLoopback()
-					if level == cluster.Level {
-						stored, _ := store.Get[*cluster.Stack](r.Store.Snapshot(), "s")
-						stack := stored.Clone().(*cluster.Stack)
-						stack.LoopbackPorts[0].Published = 0
-						r.write(store.PutSpec(stack))
-					}
-
-					change(r)
-					r.wantLabel("s_pg", cluster.LabelPublishAddress, "127.0.0.1")
-				})
-			})
-		}
-	}
-}
-
-func TestALoopbackAnswerLeavesAnOpenDatabaseAlone(t *testing.T) {
-	withPublicNodes(t, func(r stackRig) {
-		other := part("other", 1, publishingPorts([2]uint32{5433, 5432}))
-		r.answerLoopback()
-		r.submit(part("db", 1, onPostgresPort), other)
-		r.submit(part("pg", 1, onPostgresPort), other)
-		r.wantLabel("s_pg", cluster.LabelPublishAddress, "127.0.0.1")
-		r.wantLabel("s_other", cluster.LabelPublishAddress, "")
-	})
-}
-
-func TestOnlyAnAdminOpensALoopbackPort(t *testing.T) {
-	withPublicNodes(t, func(r stackRig) {
-		opened := func(name string) shoalapi.SubmittedService {
-			return part(name, 1, onPostgresPort, labeled(cluster.LabelPublishFrom, "any"))
-		}
-
-		r.answerLoopback()
-		r.wantRefusal(r.asOperator(), stackOf(opened("pg")), "needs an admin")
-		r.takeDown(r.asOperator())
-		r.wantRefusal(r.asOperator(), stackOf(opened("db")), "needs an admin")
-		if err := r.stacks.EndKeptRestriction(r.asOperator(), "s", "5432"); err == nil {
-			r.Error("an operator has ended the restriction")
-		}
-		r.wantKept("5432")
-
-		// What an admin has opened, an operator may deploy again.
-		r.submit(opened("db"))
-		r.submitAs(r.asOperator(), opened("pg"))
-		r.takeDown(r.asOperator())
-		r.wantKept("")
-		r.submitAs(r.asOperator(), opened("pg"))
-	})
-}
-
 func TestEveryRestrictionByHandOutlastsItsStack(t *testing.T) {
 	site := func(s *swarm.ServiceSpec) { s.Labels["traefik.http.routers.r.rule"] = "Host(`shop.test`)" }
 	for _, x := range restrictions {
 		for _, name := range []string{"web", "renamed"} {
-			if x.policy != nil || (x.scope == ofTasks && name != "web") {
+			isKeptByItsLock := strings.HasPrefix(x.name, cluster.LabelPublishAddress)
+			if x.policy != nil || isKeptByItsLock || (x.scope == ofTasks && name != "web") {
 				continue
 			}
 
@@ -186,7 +92,8 @@ func TestEveryRestrictionByHandOutlastsItsStack(t *testing.T) {
 						r.wantKept("")
 					}
 
-					if out := r.submit(part(name, 1, exposed)); len(out.ChangesByHand) == 0 {
+					opened := unlocking(stackOf(part(name, 1, exposed)), "8080/tcp", "shop.test", "s_web")
+					if out := r.submitAll(opened); len(out.ChangesByHand) == 0 {
 						r.Error("the next deploy does not name the change by hand that it undoes")
 					}
 					r.takeDown(r.Context())
@@ -200,17 +107,17 @@ func TestEveryRestrictionByHandOutlastsItsStack(t *testing.T) {
 }
 
 func TestAChangedFileDoesNotOpenWhatWasClosedByHand(t *testing.T) {
-	loopback := labeled(cluster.LabelPublishAddress, "127.0.0.1")
+	listed := labeled(cluster.LabelPublishFrom, "private")
 	moved := publishingPorts([2]uint32{8081, 80})
 	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1, serving(80)))
-		r.updateByHand("s_web", loopback)
+		r.updateByHand("s_web", listed)
 		r.takeDown(r.asOperator())
 		r.wantKept("web/ports")
 
 		r.submitAs(r.asOperator(), part("web", 2, serving(80)))
-		r.wantLabel("s_web", cluster.LabelPublishAddress, "127.0.0.1")
-		r.wantRefusal(r.asOperator(), stackOf(part("web", 2, serving(80))), "needs an admin")
+		r.wantLabel("s_web", cluster.LabelPublishFrom, "private")
+		r.wantRefusal(r.asOperator(), stackOf(part("web", 2, serving(80))), "--unlock 8080/tcp")
 		r.takeDown(r.asOperator())
 
 		const advice = "shoal stack restrictions --end web/ports s"
@@ -218,7 +125,7 @@ func TestAChangedFileDoesNotOpenWhatWasClosedByHand(t *testing.T) {
 		r.wantRefusal(r.asOperator(), stackOf(part("front", 1, serving(81))), advice)
 
 		// A file that has the restriction needs no reminder.
-		r.submitAs(r.asOperator(), part("front", 1, serving(81), loopback))
+		r.submitAs(r.asOperator(), part("front", 1, serving(81), listed))
 		r.takeDown(r.asOperator())
 		r.wantKept("")
 	})
@@ -277,41 +184,6 @@ func TestKeptRestrictionsAreBounded(t *testing.T) {
 		}
 		if own, _ := r.stacks.KeptRestrictions(r.asOperator(), ""); len(own) > 0 {
 			r.Errorf("an operator gets %d restrictions of other stacks", len(own))
-		}
-	})
-}
-
-func TestADatabaseBehindNATGetsTheQuestion(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		out := r.submit(part("db", 1, onPostgresPort))
-		if len(out.OpenDatabases) != 1 || !out.OpenDatabases[0].IsBehindNAT {
-			r.Fatalf("got the offers %+v, want one behind NAT", out.OpenDatabases)
-		}
-
-		for _, texts := range [][]string{warningsOf(out.Findings), r.wantHistory("1=live").Reminders} {
-			got := fmt.Sprint(texts)
-			if !strings.Contains(got, "to anyone") || strings.Contains(got, "public address") {
-				r.Errorf("got %q, want the port in it, and no public address", texts)
-			}
-		}
-	})
-}
-
-func TestAnAnswerSaysThatItsPortWasOpenedByHand(t *testing.T) {
-	withStacks(t, func(r stackRig) {
-		isOpen := func() bool {
-			all, err := r.stacks.KeptRestrictions(r.Context(), "s")
-			return err != nil || !strings.Contains(fmt.Sprint(all), "the port is only for 127.0.0.1")
-		}
-
-		r.answerLoopback()
-		if isOpen() {
-			r.Error("the answered port is called open")
-		}
-
-		r.updateByHand("s_db", func(s *swarm.ServiceSpec) { cluster.Exposure{}.ApplyTo(s, cluster.PortAccess) })
-		if !isOpen() {
-			r.Error("the opened port is said to be only for 127.0.0.1")
 		}
 	})
 }

@@ -63,8 +63,8 @@ func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.P
 	})
 }
 
-// checkLosses compares a stack with the specs that a submission gives it, and reports or refuses what it loses. before
-// is the cluster state without the submission, and d has all of it.
+// checkLosses compares a stack with the specs that a submission gives it, and reports or refuses what it loses or
+// opens. before is the cluster state without the submission, and d has all of it. It returns the writes of the locks.
 func (d draft) checkLosses(
 	ctx context.Context,
 	sub *submission,
@@ -72,17 +72,17 @@ func (d draft) checkLosses(
 	specs rollout.Specs,
 	byHand *handChanges,
 	adoptions []cluster.VolumeRequest,
-) error {
+) (locks []store.Change, _ error) {
 	// An image update changes only digests, and a comparison nothing.
 	if sub.cause == transition.ImageUpdate || sub.cause == transition.Comparison {
-		return nil
+		return nil, nil
 	}
 
 	stack, deployed := loadStack(before, sub.stack), listSpecsInForce(before, sub.stack)
 	had := control.DescribeStack(ctx, before, sub.stack, deployed)
 	has := control.DescribeStack(ctx, d.snapshot(), sub.stack, specs)
 	had.Inputs, has.Inputs, has.Leftovers = stack.InputsInForce(), sub.Inputs, sub.leftovers
-	has.IsFromGit, has.Dropped = sub.Commit != nil, sub.listDropped(before)
+	has.IsFromGit = sub.Commit != nil
 	has.MayLackMounts = d.m.IsFork() && sub.IsUnfinished
 	had.Stored = before.VariablesForDeploy(sub.stack).Variables
 	has.Stored = d.snapshot().VariablesForDeploy(sub.stack).Variables
@@ -101,7 +101,9 @@ func (d draft) checkLosses(
 			found = append(found, control.FindWritersAtStart(ctx, before, old, &spec)...)
 		}
 	}
-	found = append(found, control.FindTraefikConfigLosses(ctx, before, d.snapshot())...)
+
+	opened, locks := sub.judgeLocks(ctx, before, d.snapshot())
+	found = append(found, opened...)
 	found = append(found, control.FindPoliciesLeftBehind(ctx, before, specs)...)
 	found = append(found, byHand.findReopened(deployed, specs)...)
 	found = append(found, d.findLockouts(ctx, sub, before, adoptions)...)
@@ -110,11 +112,11 @@ func (d draft) checkLosses(
 
 	switch {
 	case sub.ListsLosses && d.m.IsFork():
-		return nil
+		return nil, nil
 	case sub.OnlyRepeats && len(judged) > 0: // the client has had no chance to ask
-		return refusal("that is not the live revision of stack %s", sub.stack)
+		return nil, refusal("that is not the live revision of stack %s", sub.stack)
 	}
-	return sub.caller.RefuseLosses(sub.stack, judged, "If you mean it, add")
+	return locks, sub.caller.RefuseLosses(sub.stack, judged, "If you mean it, add")
 }
 
 // listSpecsInForce returns the specs with which a stack's replicas run.

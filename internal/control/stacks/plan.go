@@ -5,7 +5,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 )
@@ -21,6 +20,8 @@ type deployPlan struct {
 	settled []*cluster.ServiceChange
 	// adoptions lists the volumes on nodes that the swarm tracks from now on.
 	adoptions []cluster.VolumeRequest
+	// locks stores those that the rollout's services may cease to show.
+	locks []store.Change
 	// acceptsInputs means that an admin accepts what operators have stored.
 	acceptsInputs bool
 }
@@ -50,9 +51,6 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 	if err != nil {
 		return nil, err
 	}
-	if err := rehearsal.checkDoors(ctx, s, before); err != nil {
-		return nil, err
-	}
 	if err := checkSleep(before, rehearsal.snapshot(), s); err != nil {
 		return nil, err
 	}
@@ -71,7 +69,8 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 	s.out.ChangesByHand = merge.report(before, after, s)
 	s.warnOfRevertedImages(prepared, merge.handChanges, written)
 
-	if err := rehearsal.checkLosses(ctx, s, before, written, merge.handChanges, p.adoptions); err != nil {
+	p.locks, err = rehearsal.checkLosses(ctx, s, before, written, merge.handChanges, p.adoptions)
+	if err != nil {
 		return nil, err
 	}
 
@@ -79,12 +78,13 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 	return p, s.planStages(ctx, p, before, after, written)
 }
 
-// mergeKeptSettings gives the submitted specs what the stack keeps although its files lack it: answers about ports,
+// mergeKeptSettings gives the submitted specs what the stack keeps although its files lack it: bind addresses,
 // changes by hand, and the restrictions of removed services.
 func (d draft) mergeKeptSettings(ctx context.Context, sub *submission, before *store.Snapshot) (handMerge, error) {
 	// The merge compares these specs with the deployed ones, which have their bound ports and equal versions already.
-	if err := sub.bindLoopbackPorts(ctx, before); err != nil {
-		return handMerge{}, err
+	if sub.cause.IsDeploy() {
+		sub.keepLocks(ctx, before, nil)
+		sub.bindNewDatabases(ctx, before)
 	}
 	if sub.cause != transition.Comparison {
 		sub.keepEqualVersions(d.snapshot())
@@ -93,6 +93,9 @@ func (d draft) mergeKeptSettings(ctx context.Context, sub *submission, before *s
 	merge := d.keepChangesByHand(ctx, sub)
 	if err := sub.checkStoppedMigrations(before, merge); err != nil {
 		return handMerge{}, err
+	}
+	if sub.cause.GoesBack() && sub.cause != transition.Comparison {
+		sub.keepLocks(ctx, before, merge.merged)
 	}
 	return merge, merge.addKeptRestrictions(before, sub)
 }
@@ -105,14 +108,11 @@ func (s *submission) planStages(
 	before, after *store.Snapshot,
 	written rollout.Specs,
 ) (err error) {
-	r, deployed := p.rollout, control.StackSpecs(before, s.stack)
-	p.stack.Former = control.PlanFormerServices(before, s.stack, deployed, written, s.listDropped(before), false)
+	r := p.rollout
 
 	// The findings below concern only the services that change, and some depend on their order.
 	p.settled = sortOut(before, r, p.stack)
 	rollout.Order(r, written)
-	s.warnOfUnguardedPaths(r, deployed, written)
-	s.warnOfRevocableClosings(before, r, deployed, written)
 	s.planRollback(before, r)
 	s.noteSetupJobs(before, r, written)
 

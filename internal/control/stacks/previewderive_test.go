@@ -67,7 +67,7 @@ func TestARenamedServiceKeepsItsEgressListInAPreview(t *testing.T) {
 		"a rename":            {want: "none"},
 		"a further service":   {others: []string{"shop--a_w"}, want: "public"},
 		"a deploy of only it": {kept: []string{"shop--a_w"}, want: "public"},
-		"another program":     {image: "other:1", want: "public"},
+		"another program":     {image: "other:1", want: "none"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newPreviewSwarm(t)

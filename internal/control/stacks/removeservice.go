@@ -39,7 +39,6 @@ func (c *Controller) removeAndRecord(ctx context.Context, refs []string, isPlann
 
 		stack := old.Clone().(*cluster.Stack)
 		found := findHandChangesOf(tx.Snapshot, old)
-		stack.LoopbackPorts = listLoopbackPorts(tx.Snapshot, stack.ID)
 
 		var missed []string
 		for _, s := range services {

@@ -1,6 +1,7 @@
 package stacks_test
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -11,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/doors"
+	"shoal.dev/shoal/internal/control/exposure"
 )
 
 // restriction is a row of the table: one way to close something of the service s_web. restrictionpaths_test.go has the
@@ -44,7 +45,9 @@ func byLabel(name string, scope restrictionScope, value string) restriction {
 		name:  name,
 		scope: scope,
 		apply: labeled(key, value),
-		holds: func(s *swarm.ServiceSpec) bool { return s.Labels[key] == value },
+		holds: func(s *swarm.ServiceSpec) bool {
+			return cmp.Or(s.Labels[key], s.Labels[cluster.WithoutPorts(key)]) == value
+		},
 	}
 }
 
@@ -67,7 +70,7 @@ func asRemoval(x restriction) restriction {
 }
 
 func isBehindSignIn(s *swarm.ServiceSpec) bool {
-	_, hasBypass := doors.FindBypass(nil, s)
+	_, hasBypass := exposure.FindBypass(nil, s)
 	return cluster.RequiresSignIn(s.Labels) && !hasBypass
 }
 

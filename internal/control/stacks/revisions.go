@@ -49,7 +49,7 @@ func loadStack(snap *store.Snapshot, name string) *cluster.Stack {
 }
 
 // putStack writes a stack if it has changed, without the outcomes of revisions that are gone. With the last, all of it
-// goes but its kept restrictions and former services.
+// goes but its kept restrictions.
 func putStack(tx *store.Tx, stack *cluster.Stack) {
 	latest := stack.Latest().ID
 	stack.Outcomes = slices.DeleteFunc(stack.Outcomes, func(o cluster.Outcome) bool {

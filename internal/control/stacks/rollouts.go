@@ -110,7 +110,6 @@ func (c *Controller) advanceDue(ctx context.Context, due map[string]time.Time, l
 		err := c.inOneGroup(ctx, func(ctx context.Context, d draft) error {
 			began, stack := time.Now(), loadStack(d.snapshot(), name)
 			next, err := d.advance(ctx, stack)
-			d.forgetOldestRemoved(stack)
 			rest = max(rest+restFactor*time.Since(began), minRolloutRest)
 
 			switch {

@@ -39,7 +39,7 @@ const (
 	wideGate   = " .middlewares.gate.ipallowlist.sourcerange=10.0.0.0/8"
 	balancer   = " .services.app.loadbalancer.server.port=80"
 	openSite   = balancer + " .routers.s.rule=Host(`pay.test`)"
-	guardsPath = " .routers.g.rule=Host(`pay.test`)&&PathPrefix(`/admin`) .routers.g.service=app" +
+	guardsPath = " .routers.g.rule=Host(`pay.test`)&&PathPrefix(`/admin`) .routers.g.service=pay_web/app" +
 		" .routers.g.middlewares=gate" + narrowGate
 )
 
@@ -61,18 +61,13 @@ func TestNamesThatStacksShare(t *testing.T) {
 	for _, c := range []struct{ name, steps, refusal string }{
 		{"a definition falls to a wider one", own + "|wiki_web" + wideGate + "|pay_web" + usesGate, opens},
 		{"a lent one is replaced by a wider one", lent + "|pay_web" + usesGate + wideGate, opens},
-		{"a second lender disagrees", lent + "|platform_mw" + wideGate, "503"},
-		{"the first of two lenders goes", lent + "|platform_mw" + wideGate + "|rm infra_mw", opens},
-		{"a lender returns under another name", lent + "|rm infra_mw|platform_mw" + wideGate, opens},
-		{"a neighbor fills a gap", own + "|pay_web" + usesGate + "|wiki_web" + wideGate, opens},
-		{"a neighbor loses its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
-			" .routers.r.service=app|stg_app" + balancer + "|stg_gate" + front + "|stg_app", opens},
-		{"a copy with a renamed router appears", production + renamed, opens},
+		{"a lent one gets wider", lent + "|infra_mw" + wideGate, opens},
+		{"it becomes no check", lent + "|infra_mw .middlewares.gate.compress=true",
+			"shoal unlock --stack infra pay.test"},
 		{"a hidden site appears", hidden + "|pay_web .routers.r.rule=Host(`pay.test`)", "shoal.edge=false"},
-		{"the same after a removal", hidden + "|rm pay_web|pay_web shoal.http=pay.test", "shoal.edge=false"},
-		{"a port around a neighbor's guard", guarded + "|pay_web port" + openSite, opens},
-		{"a host around a neighbor's guard", guarded + "|pay_web shoal.http=new.test" + openSite, "new.test/admin"},
-		{"a port from another stack", "big_db port shoal.publish.from=10.0.0.7|rm big_db|pay_db port", "port 8610"},
+		{"a port around a neighbor's guard", guarded + "|pay_web port" + openSite, "around"},
+		{"a host around a neighbor's guard", guarded + "|pay_web shoal.http=new.test" + openSite, "at new.test"},
+		{"a port from another stack", "big_db port shoal.publish.from=10.0.0.7|rm big_db|pay_db port", "8610/tcp"},
 
 		{"a copy's router comes before its load balancer", "pay_app" + balancer + "|pay_web" + usesGate + narrowGate +
 			" .routers.r.service=app|stg_web" + front, ""},

@@ -28,7 +28,7 @@ func TestSignInIsRefusedWhereItKeepsNobodyOut(t *testing.T) {
 	}
 
 	refuse("the edge does not serve it", signInLabel)
-	refuse("everybody can reach its published port 9001", site, signInLabel, hostPort(9001))
+	refuse("at 9001/tcp, around the login", site, signInLabel, hostPort(9001))
 	refuse("give true or false", site, label(cluster.LabelSignIn, ""))
 	w.want(w.deploy(w.anna, "shop_tool", label("shoal.http", "tool.shop.test"), signInLabel), "")
 

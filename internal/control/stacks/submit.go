@@ -45,8 +45,7 @@ type submission struct {
 	abandoned []string
 	// carried is what it leaves in place of failed revisions.
 	carried failedLeftovers
-	// loopbackPorts and handRestrictions are what the stack keeps closed from now on.
-	loopbackPorts    []cluster.LoopbackPort
+	// handRestrictions is what the stack keeps closed from now on.
 	handRestrictions []cluster.HandRestriction
 	// plannedOn holds the records from which checks of tags have made the specs.
 	plannedOn []*cluster.Service
@@ -244,7 +243,7 @@ func (s *submission) validate(ctx context.Context, snap *store.Snapshot) error {
 	}
 
 	for _, kind := range s.Allow {
-		if !slices.Contains(shoalapi.LossKinds, kind) && !shoalapi.IsAcceptance(kind) {
+		if !slices.Contains(shoalapi.LossKinds, kind) && !shoalapi.IsAcceptance(kind) && !shoalapi.IsUnlock(kind) {
 			return invalidArgument("cannot allow %q: the kinds are %s", kind, text.List(shoalapi.LossKinds))
 		}
 	}
@@ -366,6 +365,8 @@ func (d draft) commit(ctx context.Context, before *store.Snapshot, p *deployPlan
 		return err
 	}
 
+	d.putAll(p.locks)
+
 	// The first moves of the rollout may create services, which must find their volumes and images.
 	if err := d.adoptVolumes(ctx, p.adoptions); err != nil {
 		return err
@@ -465,9 +466,7 @@ func (d draft) begin(
 	d.recordInputs(sub, stack, inputs)
 	d.inheritDataMark(sub, stack)
 	d.resumeImageUpdates(sub, stack)
-	if err := sub.storeKeptRestrictions(ctx, d.snapshot(), stack); err != nil {
-		return err
-	}
+	stack.HandRestrictions = sub.handRestrictions
 
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack = cluster.RevisionRolling, "", "", false

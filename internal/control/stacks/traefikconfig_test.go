@@ -86,43 +86,20 @@ func TestARotationNamesWhatItIsAllowedToOpen(t *testing.T) {
 	}
 }
 
-func TestADisabledEdgesConfigWidensNoProtectedRoute(t *testing.T) {
-	enable := func(w *twoStacks, config string) error {
-		return w.EnableEdge(w.root, cluster.EdgeSpec{Email: "a@pay.test", CA: "https://ca.test", TraefikConfig: config})
-	}
-	empty := func(w *twoStacks, allow ...string) error {
-		return errorOf(w.Control.RotateConfig(w.root, "traefik", []byte("http: {}"), allow...))
-	}
+func TestTheEdgesConfigOpensNoLock(t *testing.T) {
+	w := newEdgeSwarm(t)
+	w.moveEdge("node.role==manager")
+	w.want(w.takeStep("rm bank_web"), "")
+	w.want(errorOf(w.Control.CreateConfig(w.root, traefikFile("traefik", "10.0.0.0/16"))), "")
+	w.want(w.EnableEdge(w.root, cluster.EdgeSpec{Email: "a@pay.test", CA: "https://ca.test",
+		TraefikConfig: "traefik"}), "")
+	w.want(w.takeStep("pay_web .routers.r.rule=Host(`pay.test`) .routers.r.middlewares=vpn@file"), "")
 
-	// Without the middleware, nothing would be left to compare its next form with.
-	for name, change := range map[string]func(*twoStacks) error{
-		"another config":       func(w *twoStacks) error { return enable(w, "wider") },
-		"no config":            func(w *twoStacks) error { return enable(w, "") },
-		"its removal":          func(w *twoStacks) error { return w.Control.RemoveConfig(w.root, "traefik") },
-		"a version without it": func(w *twoStacks) error { return empty(w) },
-	} {
-		for _, isProtected := range []bool{true, false} {
-			t.Run(fmt.Sprint(name, ", protected: ", isProtected), func(t *testing.T) {
-				w := newEdgeSwarm(t)
-				w.moveEdge("node.role==manager")
-				w.want(w.takeStep("rm bank_web"), "")
-				w.want(errorOf(w.Control.CreateConfig(w.root, traefikFile("traefik", "10.0.0.0/16"))), "")
-				w.want(errorOf(w.Control.CreateConfig(w.root, traefikFile("wider", "10.0.0.0/8"))), "")
-				w.want(enable(w, "traefik"), "")
-				w.want(w.takeStep("pay_web .routers.r.rule=Host(`pay.test`) .routers.r.middlewares=vpn@file"), "")
-				w.put(store.Create(&cluster.Stack{ID: "pay", IsProtected: isProtected}))
-				w.want(w.DisableEdge(w.root), "")
-
-				err, isRefused := change(w), isProtected || name == "no config"
-				if (err != nil) != isRefused || (isRefused && !strings.Contains(err.Error(), "vpn@file")) {
-					t.Fatalf("got %v, want a refusal: %t", err, isRefused)
-				}
-				if isRefused {
-					w.want(w.Control.RemoveConfig(w.root, "wider"), "")
-					w.want(empty(w, shoalapi.AllowRestrictions), "")
-					w.want(w.Control.RemoveConfig(w.root, "traefik"), "")
-				}
-			})
-		}
+	rotate := func() error {
+		everybody := traefikFile("", "0.0.0.0/0").Data
+		return errorOf(w.Control.RotateConfig(w.root, "traefik", everybody, shoalapi.AllowRestrictions))
 	}
+	w.wantUnchanged(rotate, "shoal unlock pay.test")
+	w.want(errorOf(w.Control.Unlock(w.root, shoalapi.UnlockRequest{Addresses: []string{"pay.test"}})), "")
+	w.want(rotate(), "")
 }

@@ -404,26 +404,10 @@ func (t *table) choose(x *exchange, r *httproute.Request) *route {
 	switch {
 	case own == nil && !x.hasTLS: // the client is redirected, or a trusted proxy ended TLS
 		return other
-	case own != nil && otherRank < ownRank && other.protects(own):
+	case own != nil && otherRank < ownRank && other.spec.Protects(&own.spec):
 		return other
 	}
 	return own
-}
-
-// protects reports whether r restricts a part of what broad serves to anyone. Such a route applies to both schemes,
-// since a login for /admin over one is void if the route for / serves /admin over the other.
-func (r *route) protects(broad *route) bool {
-	shared := func(service string) bool { return slices.Contains(broad.spec.Upstream.Services, service) }
-
-	// The sign-in counts by itself, or adding it to both routes would void the other checks of r.
-	isStricter := (r.restricted() && !broad.restricted()) || (r.spec.Access.SignIn && !broad.spec.Access.SignIn)
-	return isStricter && r.spec.Rule != broad.spec.Rule && slices.ContainsFunc(r.spec.Upstream.Services, shared)
-}
-
-func (r *route) restricted() bool {
-	return r.spec.IsBlocked() || slices.ContainsFunc(r.spec.Middlewares, func(m httproute.Middleware) bool {
-		return m.BasicAuth != nil || m.ForwardAuth != nil || m.IPAllowList != nil
-	})
 }
 
 // wellKnown returns the response to a probe or challenge. Other challenges pass, since a task may have ordered them.

@@ -51,7 +51,7 @@ func (r *resolver) addPreviewLogin(route *httproute.Route, owner *cluster.Servic
 func (r *resolver) addSignIn(e *Entry) error {
 	access := &e.Route.Access
 	for _, name := range append([]string{e.Service}, e.Route.Upstream.Services...) {
-		s, ok := r.snap.ServiceByName(name)
+		s, ok := r.findService(name)
 		if !ok || !r.snap.RequiresSignIn(s) {
 			continue
 		}

@@ -46,12 +46,13 @@ func (r *resolver) findBalancer(from source, name string) ([]source, error) {
 
 // listBalancers returns the services of all stacks that define a load balancer.
 func (r *resolver) listBalancers(name string) []source {
-	return filterSources(r.definers()[name], func(src source) bool { return src.defs.Services[name] != nil })
+	return filterSources(r.listDefiners(name), func(src source) bool { return src.defs.Services[name] != nil })
 }
 
 // hasRouter reports whether a service of the stack has a router with the same settings.
 func (r *resolver) hasRouter(stack string, router *labels.Router) bool {
-	for _, src := range r.all() {
+	hosts := router.Hosts // a router with the same settings has these too
+	for _, src := range append(readSources(r.snap, r.snap.ServicesOnHosts(hosts)), r.unstored...) {
 		if src.asDefiner().Stack != stack {
 			continue
 		}

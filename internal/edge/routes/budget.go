@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -74,9 +73,8 @@ func leaveOutLargest(services []resolvedService, limit int) (problems Table) {
 
 // MeasureStack returns the bytes that a stack's routes take of each edge's configuration.
 func MeasureStack(snap *store.Snapshot, stack string) (bytes int) {
-	r := newResolver(snap, func() []source { return readSources(snap, nil) })
-	isInStack := func(s *cluster.Service) bool { return s.Spec.Labels[cluster.LabelStack] == stack }
-	for _, src := range readSources(snap, isInStack) {
+	r := newResolver(snap)
+	for _, src := range readStack(snap, stack) {
 		bytes += r.resolveService(src).bytes
 	}
 	return bytes

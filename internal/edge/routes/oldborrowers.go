@@ -14,9 +14,8 @@ import (
 
 // ListOldBorrowers returns the routers to which 0.7.0 lends another stack's load balancer.
 func ListOldBorrowers(snap *store.Snapshot) (borrowers []cluster.Borrower) {
-	sources := readSources(snap, nil)
-	r := newResolver(snap, func() []source { return sources })
-	for _, src := range sources {
+	r := newResolver(snap)
+	for _, src := range readSources(snap, store.List[*cluster.Service](snap)) {
 		for _, name := range slices.Sorted(maps.Keys(src.defs.Routers)) {
 			if r.borrowsInOldRelease(src, name) {
 				borrowers = append(borrowers, src.asBorrower(name))

@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -33,6 +32,7 @@ type source struct {
 	service *cluster.Service
 	defs    *labels.Definitions
 	err     error // why the labels are refused, which blocks their routes
+	isRead  bool  // otherwise defs has only the rules
 }
 
 func (s source) asDefiner() labels.Definer {
@@ -41,21 +41,19 @@ func (s source) asDefiner() labels.Definer {
 
 // resolver resolves the names in labels.
 type resolver struct {
-	snap        *store.Snapshot
-	all         func() []source
-	definers    func() map[string][]source // see indexDefinitions
+	snap *store.Snapshot
+	// unstored holds the services of [FromSpecs], which take the place of stored ones with their names.
+	unstored    []source
+	definers    map[string][]source // by the name that they define; filled on demand
 	config      *TraefikConfig
 	copiedBytes int // of the current service's routes
 }
 
-// newResolver returns a resolver that calls all only if a service refers to another's labels.
-func newResolver(snap *store.Snapshot, all func() []source) *resolver {
-	all = sync.OnceValue(all)
+func newResolver(snap *store.Snapshot) *resolver {
 	return &resolver{
 		snap:     snap,
-		all:      all,
 		config:   ReadTraefikConfig(snap, snap.EdgeSettings().TraefikConfig),
-		definers: sync.OnceValue(func() map[string][]source { return indexDefinitions(all()) }),
+		definers: map[string][]source{},
 	}
 }
 
@@ -72,10 +70,9 @@ func (r *resolver) resolveRouter(src source, name string) *Entry {
 
 	err := cmp.Or(src.err, r.setUpstream(&e.Route, src, name))
 	r.addPreviewLogin(&e.Route, src.service)
-	err = cmp.Or(err, r.addMiddlewares(&e.Route, src, router.Middlewares))
-	if err == nil {
-		err = r.addSignIn(e)
-	}
+	err = cmp.Or(err, r.addMiddlewares(e, src, router.Middlewares), r.addSignIn(e))
+	e.addChecksBesideMiddlewares()
+	e.hasService = src.isRead && router.Service != labels.NoService
 
 	e.Route.Middlewares = slices.DeleteFunc(e.Route.Middlewares, func(m httproute.Middleware) bool { return m.Chain != nil })
 	if err != nil {
@@ -100,20 +97,25 @@ func (e disagreementError) Error() string {
 	return fmt.Sprintf("services %s and %s define %s differently: rename one", e.services[0], e.services[1], e.what)
 }
 
-// indexDefinitions returns the sources, in their order, by the names of their load balancers and middlewares.
-func indexDefinitions(sources []source) map[string][]source {
-	index := map[string][]source{}
-	for _, src := range sources {
-		for name := range src.defs.Services {
-			index[name] = append(index[name], src)
-		}
-		for name := range src.defs.Middlewares {
-			if _, listed := src.defs.Services[name]; !listed {
-				index[name] = append(index[name], src)
-			}
+// listDefiners returns the services that may define a load balancer or middleware with the name, oldest first.
+func (r *resolver) listDefiners(name string) []source {
+	if _, isKnown := r.definers[name]; !isKnown {
+		stored := slices.DeleteFunc(readSources(r.snap, r.snap.ServicesDefining(name)), func(src source) bool {
+			s, _ := r.findService(src.service.Spec.Name)
+			return s.ID != src.service.ID
+		})
+		r.definers[name] = append(stored, r.unstored...)
+	}
+	return r.definers[name]
+}
+
+func (r *resolver) findService(name string) (*cluster.Service, bool) {
+	for _, src := range r.unstored {
+		if src.service.Spec.Name == name {
+			return src.service, true
 		}
 	}
-	return index
+	return r.snap.ServiceByName(name)
 }
 
 // checkAgreement returns an error unless the services define a middleware or a load balancer alike.
@@ -168,22 +170,25 @@ func (r *resolver) setUpstream(route *httproute.Route, from source, router strin
 	return nil
 }
 
-// addMiddlewares appends the named middlewares to route, each chain followed by its members.
-func (r *resolver) addMiddlewares(route *httproute.Route, from source, names []string) error {
+// addMiddlewares appends the named middlewares to a route, each chain followed by its members. It goes on after one
+// that cannot be used, so that the entry has all its checks, and returns the first error.
+func (r *resolver) addMiddlewares(e *Entry, from source, names []string) (firstErr error) {
 	for _, name := range names {
-		if len(route.Middlewares) == maxMiddlewares {
+		if len(e.Route.Middlewares) == maxMiddlewares {
 			return fmt.Errorf("more than %d middlewares at %q: check that no chain contains itself",
 				maxMiddlewares, name)
 		}
 
 		found, owner, err := r.findMiddleware(from, name)
+		e.addCheck(name, found)
 		if err != nil {
-			return err
+			firstErr = cmp.Or(firstErr, err)
+			continue
 		}
 
 		m := *found
 		if !r.fits(m) {
-			return errTooLarge
+			return cmp.Or(firstErr, errTooLarge)
 		}
 
 		if m.ForwardAuth != nil {
@@ -191,15 +196,13 @@ func (r *resolver) addMiddlewares(route *httproute.Route, from source, names []s
 			m.ForwardAuth.Service, err = r.findAuthService(owner.service, m.ForwardAuth.Address)
 		}
 
-		route.Middlewares = append(route.Middlewares, m)
+		e.Route.Middlewares = append(e.Route.Middlewares, m)
 		if m.Chain != nil {
-			err = r.addMiddlewares(route, owner, m.Chain.Middlewares)
+			err = r.addMiddlewares(e, owner, m.Chain.Middlewares)
 		}
-		if err != nil {
-			return err
-		}
+		firstErr = cmp.Or(firstErr, err)
 	}
-	return nil
+	return firstErr
 }
 
 // findMiddleware returns the middleware that a name in from refers to, and where it is defined.
@@ -213,7 +216,7 @@ func (r *resolver) findMiddleware(from source, name string) (*httproute.Middlewa
 		return m, from, nil
 	}
 
-	all := filterSources(r.definers()[name], func(src source) bool { return src.defs.Middlewares[name] != nil })
+	all := filterSources(r.listDefiners(name), func(src source) bool { return src.defs.Middlewares[name] != nil })
 	owners := labels.ChooseDefiners(all, from.asDefiner(), source.asDefiner)
 	if len(owners) == 0 {
 		return nil, source{}, fmt.Errorf("middleware %q is not defined: add its labels to any service", name)

@@ -6,10 +6,12 @@ package routes
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
+	"sync"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -37,43 +39,65 @@ type Entry struct {
 	Rivals []string
 	// NeedsNoCertificate is set for the route of a console that brings its own, and for a closed route.
 	NeedsNoCertificate bool
-	// IsClosed marks a [cluster.ClosedRoute]. It is not in the labels of Service.
+	// IsClosed marks a blocked route that a lock has added. It is not in the labels of Service.
 	IsClosed bool
+
+	// Checks and OpenPaths are what the labels ask for, even if the route is blocked.
+	Checks    []Check
+	OpenPaths httproute.OpenPaths
+	redirects []httproute.Middleware
+	// hasService is false for a router that only has middlewares, and for labels that cannot be read.
+	hasService bool
 }
+
+// noRecords returns an empty cluster state.
+var noRecords = sync.OnceValue(func() *store.Snapshot { return store.New().Snapshot() })
 
 // Build returns the routing table for the services in snap.
 func Build(snap *store.Snapshot) Table {
-	sources := readSources(snap, nil)
-	return buildFrom(snap, sources, func() []source { return sources })
+	return newResolver(snap).build(readSources(snap, store.List[*cluster.Service](snap)))
 }
 
-// readSources reads the labels of the services behind the edge, or only of those for which a non-nil keep is true.
-// The oldest comes first, since of two equal rules the older service keeps its own.
-func readSources(snap *store.Snapshot, keep func(*cluster.Service) bool) (sources []source) {
-	entryPoints := snap.EdgeSettings().EntryPoints
-	for svc := range store.List[*cluster.Service](snap) {
-		if !labels.WantEdge(svc.Spec.Labels) || keep != nil && !keep(svc) {
+// readSources reads the labels of those services that are behind the edge, each once. The oldest comes first, since of
+// two equal rules the older service keeps its own.
+func readSources(snap *store.Snapshot, services iter.Seq[*cluster.Service]) (sources []source) {
+	sorted := slices.SortedFunc(services, func(a, b *cluster.Service) int {
+		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
+	})
+	for _, svc := range slices.Compact(sorted) {
+		if !labels.WantEdge(svc.Spec.Labels) {
 			continue
 		}
 
 		defs, err := labels.Parse(svc.Spec.Labels)
-		if err == nil {
-			err = defs.UseEntryPoints(entryPoints)
+		isRead := err == nil
+		if isRead {
+			err = defs.UseEntryPoints(snap.EdgeSettings().EntryPoints)
+			isRead = err == nil || snap.Edge() == nil // another proxy may have any entry points
 		}
-		if err != nil { // an automatic rollback may restore a spec from before the edge
+		if !isRead { // an automatic rollback may restore a spec from before the edge
 			defs = labels.ParseRules(svc.Spec.Labels)
 		}
 
-		sources = append(sources, source{svc, defs, err})
+		sources = append(sources, source{svc, defs, err, isRead})
 	}
-
-	slices.SortStableFunc(sources, func(a, b source) int { return a.service.CreatedAt.Compare(b.service.CreatedAt) })
 	return sources
 }
 
-// buildFrom returns the table with the routes of sources. It calls all only if one refers to another service's labels.
-func buildFrom(snap *store.Snapshot, sources []source, all func() []source) Table {
-	r := newResolver(snap, all)
+// readStack is [readSources] for the services of a stack, or for "" those without one.
+func readStack(snap *store.Snapshot, stack string) []source {
+	services := snap.StackServices(stack)
+	if stack == "" {
+		services = slices.DeleteFunc(slices.Collect(store.List[*cluster.Service](snap)), func(s *cluster.Service) bool {
+			return s.Spec.Labels[cluster.LabelStack] != ""
+		})
+	}
+	return readSources(snap, slices.Values(services))
+}
+
+// build returns the table with the routes of sources.
+func (r *resolver) build(sources []source) Table {
+	snap := r.snap
 	services := make([]resolvedService, len(sources))
 	for i, src := range sources {
 		services[i] = r.resolveService(src)
@@ -99,14 +123,18 @@ func buildFrom(snap *store.Snapshot, sources []source, all func() []source) Tabl
 
 	table.assignMaintenance(snap)
 	table.assignWildcards(snap)
-	table = append(table.listClosed(snap), table...) // first, since the wider route may have the same priority
-	slices.SortStableFunc(table, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
+	table.sortByPriority()
 	if c := snap.Console(); c != nil {
 		table = slices.Insert(table, 0, consoleEntry(c.Spec))
 	}
 
+	table = table.withLockedRoutes(snap)
 	table.assignOwnCertificates(snap)
 	return table
+}
+
+func (t Table) sortByPriority() {
+	slices.SortStableFunc(t, func(a, b *Entry) int { return cmp.Compare(b.Router.Priority, a.Router.Priority) })
 }
 
 // routerNames puts routers with more middlewares first, so that --http does not hide a login with the same rule.
@@ -241,7 +269,8 @@ func Outdates(e store.Event) bool {
 		return e.Old != nil && e.New != nil
 	}
 	return e.Reset || e.Kind == cluster.KindEdge || e.Kind == cluster.KindConsole ||
-		e.Kind == cluster.KindOwnCertificate || e.Kind == cluster.KindPreviewRules || changesAccess(e)
+		e.Kind == cluster.KindLocks || e.Kind == cluster.KindOwnCertificate || e.Kind == cluster.KindPreviewRules ||
+		changesAccess(e)
 }
 
 // keepsRoutes reports whether the event changes a service in nothing that a table depends on, as scaling does.

@@ -93,3 +93,17 @@ func NonPublicSubnets() []netip.Prefix {
 		"::/64", "64:ff9b:1::/48", "fe80::/9", "ff00::/8",
 	)...)
 }
+
+// IsEveryAddress reports whether a subnet is 0.0.0.0/0 or ::/0.
+func IsEveryAddress(p netip.Prefix) bool { return p.Bits() == 0 }
+
+// CoverSubnets reports whether each of the inner subnets lies within an outer one.
+func CoverSubnets(outer, inner []netip.Prefix) bool {
+	for _, p := range inner {
+		contains := func(o netip.Prefix) bool { return o.Bits() <= p.Bits() && o.Contains(p.Addr()) }
+		if !slices.ContainsFunc(outer, contains) {
+			return false
+		}
+	}
+	return true
+}

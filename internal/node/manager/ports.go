@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/doors"
+	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -58,29 +58,8 @@ func (m *Manager) Ports(ctx context.Context) *shoalapi.Ports {
 
 	_ = group.Wait() // the table has the errors
 	out := table.list()
-	out.Endpoints = listEndpoints(snap)
+	out.Endpoints, out.Locks = exposure.ListEndpoints(snap), exposure.ListLocks(snap)
 	return out
-}
-
-// listEndpoints says who gets in at the edge's routes. It takes all stacks at once, since one may use the middlewares
-// of another.
-func listEndpoints(snap *store.Snapshot) (endpoints []shoalapi.PublicEndpoint) {
-	if snap.Edge() == nil {
-		return nil
-	}
-
-	specs := map[string]swarm.ServiceSpec{}
-	for s := range store.List[*cluster.Service](snap) {
-		if s.WantsEdge() {
-			specs[s.Spec.Name] = s.Spec
-		}
-	}
-
-	for _, d := range doors.List(snap, specs).ListSites() {
-		e := shoalapi.PublicEndpoint{Address: d.DescribeAddress(), Services: d.Services, Access: d.DescribeAccess()}
-		endpoints = append(endpoints, e)
-	}
-	return endpoints
 }
 
 func (m *Manager) fetchPortReport(ctx context.Context, n *cluster.Node) (report rpc.PortReport, err error) {

@@ -11,7 +11,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
@@ -19,23 +18,20 @@ var errNoPlan = errors.New("the swarm could not make a plan")
 
 // consent is what the user has allowed, by flags and by answers.
 type consent struct {
-	// ask, allow, listsLosses and loopbackPorts begin as in [Options].
-	ask           func(ctx context.Context, question string) (bool, error)
-	allow         []string
-	listsLosses   bool
-	loopbackPorts []cluster.ServicePort
-	askedPorts    []cluster.ServicePort // see offerLoopback
+	// ask, allow and listsLosses begin as in [Options].
+	ask         func(ctx context.Context, question string) (bool, error)
+	allow       []string
+	listsLosses bool
 	// running is [shoalapi.Submission.PlannedRunning]. It stays as first read, also if the deploy plans again.
 	running []string
 }
 
 func newConsent(opts Options, before deployed.Stack) consent {
 	return consent{
-		ask:           opts.Ask,
-		allow:         opts.Allow,
-		listsLosses:   opts.ListsLosses,
-		loopbackPorts: opts.LoopbackPorts,
-		running:       before.ListRunning(),
+		ask:         opts.Ask,
+		allow:       opts.Allow,
+		listsLosses: opts.ListsLosses,
+		running:     before.ListRunning(),
 	}
 }
 

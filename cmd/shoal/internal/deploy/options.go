@@ -95,8 +95,6 @@ type Options struct {
 	Ask func(ctx context.Context, question string) (bool, error)
 	// ListsLosses makes a dry run report refused losses in [Submitted] instead of failing.
 	ListsLosses bool
-	// LoopbackPorts lists the databases' ports that the user has chosen to publish only on 127.0.0.1.
-	LoopbackPorts []cluster.ServicePort
 	// ImportPath is where this host has the env file that [EditVariables] imports, if it has.
 	ImportPath string
 	// AcceptsCorrections changes the deployed values that Docker's client has misread.

@@ -182,7 +182,7 @@ func checkParent(ctx context.Context, s session, name string, opts Options) (los
 		}
 	}
 	if kinds := shoalapi.ListAllowValues(losses, shoalapi.SeverityRefusal); parent.IsProtected && len(kinds) > 0 {
-		flag := "--allow " + strings.Join(kinds, ",")
+		flag := shoalapi.FormatAllowFlags(kinds)
 		if kinds[0] == "" { // a leftover is in the way
 			flag = "--prune"
 		}

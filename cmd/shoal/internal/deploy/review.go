@@ -60,15 +60,7 @@ func (p Project) reviewPlan(ctx context.Context, c consent) (review, error) {
 		return review{consent: c}, err
 	}
 
-	answered, err := offerLoopback(ctx, p.out, c, plan.OpenDatabases)
-	if err != nil {
-		return review{}, err
-	}
-	if len(answered.loopbackPorts) > len(c.loopbackPorts) {
-		return p.reviewPlan(ctx, answered)
-	}
-
-	r := review{consent: answered}
+	r := review{consent: c}
 	if p.opts.ShowsProgress {
 		r.isShown = true
 		p.showOutline(plan.changes, plan.Stages)
@@ -104,14 +96,6 @@ func (p Project) confirmPlan(ctx context.Context, c consent) (review, error) {
 		return review{}, err
 	}
 
-	answered, err := offerLoopback(ctx, p.out, c, planned.OpenDatabases)
-	if err != nil {
-		return review{}, err
-	}
-	if len(answered.loopbackPorts) > len(c.loopbackPorts) {
-		return p.confirmPlan(ctx, answered)
-	}
-
 	p.out.PrintFindings(planned.Findings)
 	dryrun.PrintChanges(ctx, p.cli.Out(), changes, dryrun.Planned)
 	if len(changes) == 0 {
@@ -126,7 +110,7 @@ func (p Project) confirmPlan(ctx context.Context, c consent) (review, error) {
 	p.out.PrintNotes(planned)
 	fmt.Fprint(p.cli.Out(), "\nDeploy? [y/N] ")
 	if yes, err := prompt.ReadYes(ctx, p.cli.In()); yes || err != nil {
-		return review{consent: answered, isShown: p.opts.ShowsProgress}, err
+		return review{consent: c, isShown: p.opts.ShowsProgress}, err
 	}
 
 	return review{}, errors.New("not deployed")

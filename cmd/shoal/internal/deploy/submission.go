@@ -51,7 +51,6 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 		Allow:         slices.DeleteFunc(slices.Clone(c.allow), isOwnGuard),
 		OnlyWarns:     p.opts.WarnsInSwarmMode && !p.opts.Compose.IsComposeMode,
 		ListsLosses:   c.listsLosses,
-		LoopbackPorts: c.loopbackPorts,
 		IsUnfinished:  why == forRefusals,
 		Commit:        p.opts.Commit,
 		Warnings:      p.out.OwnWarnings(),

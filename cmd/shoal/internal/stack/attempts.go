@@ -165,8 +165,8 @@ func adviseOnFailure(f shoalapi.Following) string {
 
 	last := f.Attempts[len(f.Attempts)-1]
 	if len(last.NeedsAllow) > 0 {
-		kinds := daemon.Printable(strings.Join(last.NeedsAllow, ","))
-		advice = "a safety check refused it.\nTo deploy it anyway: shoal stack sync --allow " + kinds + " " + f.Stack
+		flags := daemon.Printable(shoalapi.FormatAllowFlags(last.NeedsAllow))
+		advice = "a safety check refused it.\nTo deploy it anyway: shoal stack sync " + flags + " " + f.Stack
 	}
 	if len(last.MissingVariables) > 0 {
 		target := f.Stack

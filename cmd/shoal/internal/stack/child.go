@@ -287,7 +287,7 @@ func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
 	opts := deploy.Defaults(deploy.FromConsole)
 	opts.Stack, opts.Prune, opts.Allow, opts.AcceptsCorrections = job.Stack, job.Prune, job.Allow, job.AcceptCorrections
 	opts.Compose = (&compose.Bundle{Files: job.Files, Attachments: job.Attachments}).Options()
-	opts.ListsLosses, opts.LoopbackPorts = job.ListsLosses, job.LoopbackPorts
+	opts.ListsLosses = job.ListsLosses
 
 	var kept []shoalapi.PlanFinding
 	var done deploy.Submitted
@@ -312,8 +312,6 @@ func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
 		Revision: done.ID,
 		Warnings: slices.Concat(done.OwnWarnings, done.DetachWarnings, done.DescribeHandChanges()),
 		Findings: append(done.Findings, kept...),
-
-		OpenDatabases: done.OpenDatabases,
 	})
 	return nil
 }

@@ -214,9 +214,10 @@ func waitAsDocker(ctx context.Context, dockerCLI command.Cli, submitted deploy.S
 func addAllowFlag(flags *pflag.FlagSet, more ...string) {
 	kinds := strings.Join(slices.Concat(shoalapi.LossKinds, more), ", ")
 	flags.StringSlice("allow", nil, "Pass the safety check for a `kind` of change: "+kinds)
+	flags.StringArray("unlock", nil, "Let this locked `address` be served without its check")
 }
 
-// readAllowFlag returns the kinds that --allow names.
+// readAllowFlag returns the kinds that --allow names, and the values for which --unlock stands.
 func readAllowFlag(flags *pflag.FlagSet, more ...string) ([]string, error) {
 	known := slices.Concat(shoalapi.LossKinds, more)
 	names, _ := flags.GetStringSlice("allow")
@@ -224,6 +225,15 @@ func readAllowFlag(flags *pflag.FlagSet, more ...string) ([]string, error) {
 		if !slices.Contains(known, name) && !shoalapi.IsAcceptance(name) {
 			return nil, fmt.Errorf("invalid option %s for flag --allow: it takes %s", name, text.List(known))
 		}
+	}
+
+	addresses, _ := flags.GetStringArray("unlock")
+	for _, typed := range addresses {
+		address, err := shoalapi.NormalizeAddress(typed)
+		if err != nil {
+			return nil, fmt.Errorf("flag --unlock: %w", err)
+		}
+		names = append(names, shoalapi.UnlockPrefix+address)
 	}
 	return names, nil
 }

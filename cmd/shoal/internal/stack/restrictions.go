@@ -22,14 +22,14 @@ func newRestrictionsCommand(dockerCLI command.Cli) *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "restrictions [OPTIONS] [STACK]",
 		Short: "List or end the restrictions that outlast a stack's removal",
-		Long: `List what stays closed although no Compose file says so: a maintenance, the
-ports that are only for 127.0.0.1, and what was closed by hand in services that
-were removed since. A later deploy applies these restrictions again. Without a
-stack, list those of all stacks, also of removed stacks.
+		Long: `List what stays closed although no Compose file says so: a maintenance, and
+what was closed by hand in services that were removed since. A later deploy
+applies these restrictions again. Without a stack, list those of all stacks,
+also of removed stacks. 'shoal ports' lists the locks.
 
 --end requires the admin role. It changes no service: the next deploy does.`,
 		Example: `  shoal stack restrictions
-  shoal stack restrictions --end 5432 shop`,
+  shoal stack restrictions --end web/ports shop`,
 		Args: cli.RequiresMaxArgs(1),
 	})
 	ended := cmd.Flags().String("end", "", "End the restriction with this `name`")

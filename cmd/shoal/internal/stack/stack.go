@@ -17,9 +17,6 @@ import (
 // AddCommands adds `deploy`, `status`, `compose` and `env`, and extends `stack` under root.
 func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 	root.AddCommand(newDeployCommand(cli), newStatusCommand(cli), newComposeCommand(cli), newEnvCommand(cli))
-	if rm, _, err := root.Find([]string{"service", "rm"}); err == nil && rm.Name() == "rm" {
-		checkPathsFirst(rm, cli)
-	}
 
 	for _, c := range root.Commands() {
 		if c.Name() != "stack" {

@@ -36,7 +36,8 @@ shoal.publish.from. For the reverse proxy and the web console, use the --from
 option of 'shoal edge enable' and 'shoal console serve'.
 
 A second table says who gets in at each host name and path of the reverse proxy,
-and at the ports that lead around a site's login.
+and at the ports that lead around a site's login. A third lists the locks: the
+checks that stay until somebody runs 'shoal unlock'.
 
 A machine's own firewall may block more traffic, which 'shoal doctor' reports.
 Containers on the host network open their ports themselves, and are not
@@ -68,6 +69,7 @@ func runPorts(ctx context.Context, dockerCLI command.Cli, format string) error {
 	return daemon.Print(dockerCLI, format, body, func(w io.Writer) {
 		printPorts(w, list.Ports)
 		printEndpoints(w, list.Endpoints)
+		printLocks(w, list.Locks)
 	}, list.Ports...)
 }
 
@@ -99,15 +101,35 @@ func printPorts(w io.Writer, ports []shoalapi.OpenPort) {
 	_ = t.Flush() // w is a buffer
 }
 
-// printEndpoints prints nothing on a swarm without routes. It breaks the longest cells until the table fits.
 func printEndpoints(w io.Writer, endpoints []shoalapi.PublicEndpoint) {
-	if len(endpoints) == 0 {
-		return
-	}
-
 	rows := [][3][]string{{{"ADDRESS"}, {"SERVICE"}, {"WHO GETS IN"}}}
 	for _, e := range endpoints {
 		rows = append(rows, [3][]string{{e.Address}, e.Services, {strings.Join(e.Access, " + ")}})
+	}
+	printNarrowTable(w, rows)
+}
+
+func printLocks(w io.Writer, locks []shoalapi.Lock) {
+	rows := [][3][]string{{{"LOCKED ADDRESS"}, {"SERVICE"}, {"MUST KEEP"}}}
+	for _, l := range locks {
+		lines := map[shoalapi.LockState][]string{
+			shoalapi.LockLive:     {l.Class},
+			shoalapi.LockKept:     {l.Class + " (not in use)"},
+			shoalapi.LockBlocking: {l.Class + " (missing, so 503)"},
+			shoalapi.LockUnlocked: {"nothing: unlocked for the next change"},
+		}[l.State]
+		for _, address := range l.Exceptions {
+			lines = append(lines, "except "+address)
+		}
+		rows = append(rows, [3][]string{{l.Address}, {cmp.Or(l.Service, l.Stack, "any")}, lines})
+	}
+	printNarrowTable(w, rows)
+}
+
+// printNarrowTable prints nothing for a header alone. It breaks the longest cells until the table fits.
+func printNarrowTable(w io.Writer, rows [][3][]string) {
+	if len(rows) == 1 {
+		return
 	}
 
 	var widths [3]int

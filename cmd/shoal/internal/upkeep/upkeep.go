@@ -13,7 +13,7 @@ import (
 
 // AddCommands extends `swarm`, `node` and `network` under root.
 func AddCommands(root *cobra.Command, cli command.Cli) {
-	root.AddCommand(newPortsCommand(cli))
+	root.AddCommand(newPortsCommand(cli), newUnlockCommand(cli))
 	for _, c := range root.Commands() {
 		if c.Name() == "network" {
 			c.AddCommand(newCheckCommand(cli))

@@ -90,9 +90,6 @@ type Input struct {
 	Page      *string `json:",omitempty"`
 	Addresses string  `json:",omitempty"`
 
-	// LoopbackPorts is the user's choice among [Preview.OpenDatabases].
-	LoopbackPorts []cluster.ServicePort `json:",omitempty"`
-
 	// Point chooses the backups of restore-stack, and RestorePoint names the entry of the timeline for
 	// rollback-with-data. Keep and Empty are for both; see [shoalapi.StackRestore].
 	RestorePoint string               `json:",omitempty"`
@@ -124,8 +121,6 @@ type Preview struct {
 	Findings []shoalapi.PlanFinding `json:",omitempty"`
 	// Stages are those of a [shoalapi.OperationPlan]. Changes describes the same steps.
 	Stages [][]cluster.OperationStep `json:",omitempty"`
-	// OpenDatabases lists the ports that the change opens to anyone, unless Input.LoopbackPorts names them.
-	OpenDatabases []shoalapi.OpenDatabase `json:",omitempty"`
 	// Restore is set for restore-stack and rollback-with-data.
 	Restore *RestorePreview `json:",omitempty"`
 }

@@ -26,7 +26,7 @@ var topics = []struct {
 	{"Backup repositories", []string{"backup"}},
 	{"Registry credentials", []string{"registry-logins"}},
 	{"Previews", []string{"previews", "stacks/{id}/previews"}},
-	{"Stacks", []string{"stacks", "variables", "restrictions"}},
+	{"Stacks", []string{"stacks", "variables", "restrictions", "unlock"}},
 	{"Policies", []string{"policies"}},
 	{"Git deployments", []string{"follows"}},
 	{"The edge and DNS", []string{"edge", "dns"}},

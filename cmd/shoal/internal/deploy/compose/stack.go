@@ -22,7 +22,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/template"
-	"shoal.dev/shoal/internal/control/doors"
 	"shoal.dev/shoal/internal/control/runnable"
 	"shoal.dev/shoal/internal/lib/textfile"
 )
@@ -390,7 +389,7 @@ func (s *Stack) validateSpec(spec swarm.ServiceSpec) error {
 	} else if strings.Contains(s.namespace.Descope(spec.Name), ".") {
 		return errors.New("name must be valid as a DNS name component: remove the dot, or " + switchMode)
 	}
-	return cmp.Or(cluster.ValidateServiceSpec(spec), doors.CheckSignIn(nil, nil, &spec))
+	return cluster.ValidateServiceSpec(spec)
 }
 
 // warnAboutLabels names the misspelled and misplaced labels of the object at path. A deploy warns about them later.

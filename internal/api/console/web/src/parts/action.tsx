@@ -8,7 +8,6 @@ import { type Children, ErrorNotice, Notice } from "./basics";
 import { closeDialog, Dialog, openDialog, showToast } from "./dialog";
 import { type Controls, needsConsent, PlanFindings } from "./findings";
 import { readForm, type Values } from "./form";
-import { listLoopbackPorts, OpenDatabases } from "./opendatabases";
 import { perform } from "./perform";
 
 const typingPause = 300;
@@ -20,8 +19,6 @@ interface Plan {
   busy?: boolean;
   /** The values of the remedies that the user has accepted in this preview. */
   allowed?: string[];
-  /** The databases' ports that the user wants open to anyone. */
-  opened?: string[];
 }
 
 function describeApplyError(error: Failure): Failure {
@@ -47,7 +44,6 @@ export function usePlan(action: string) {
   const ready = Boolean(plan.preview?.Changes?.length) && !hasOpenQuestion && !plan.busy && !obstacle;
 
   const allow = (allowed: string[]) => setPlan({ ...plan, allowed });
-  const open = (opened: string[]) => setPlan({ ...plan, opened });
 
   function discard() {
     latest.current.abort();
@@ -82,11 +78,10 @@ export function usePlan(action: string) {
   async function apply(): Promise<boolean> {
     if (!ready) return false;
 
-    const { input, preview, allowed, opened } = plan;
-    const finish = begin({ input, preview, allowed, opened });
-    const LoopbackPorts = listLoopbackPorts(preview!.OpenDatabases, opened);
+    const { input, preview, allowed } = plan;
+    const finish = begin({ input, preview, allowed });
     try {
-      await perform(action, { ...input, Basis: preview!.Basis, Allow: allowed, LoopbackPorts });
+      await perform(action, { ...input, Basis: preview!.Basis, Allow: allowed });
       return true;
     } catch (thrown) {
       const error = asFailure(thrown);
@@ -96,7 +91,7 @@ export function usePlan(action: string) {
     }
   }
 
-  return { ...plan, obstacle, ready, allow, open, discard, request, apply };
+  return { ...plan, obstacle, ready, allow, discard, request, apply };
 }
 
 function ChangeItem({ change }: { change: Change }) {
@@ -131,7 +126,7 @@ export function Changes({ list }: { list?: Change[] | null }) {
 }
 
 export function PlanView({
-  plan: { input, preview, error, busy, obstacle, allowed, allow, opened = [], open, request },
+  plan: { input, preview, error, busy, obstacle, allowed, allow, request },
   stack = input?.Target ?? "",
   controls,
 }: {
@@ -156,7 +151,6 @@ export function PlanView({
         onChange={() => request(() => input!)}
         controls={controls}
       />
-      <OpenDatabases databases={preview?.OpenDatabases ?? []} opened={opened} onOpen={open} />
       <Changes list={preview?.Changes} />
       {preview && !preview.Changes?.length && !findings.some(needsConsent) && (
         <p class="muted">This changes nothing.</p>

@@ -25,7 +25,9 @@ const consents: Record<string, string> = {
 const describeConsent = (value: string) =>
   value.startsWith("accept-")
     ? "Let this take effect with my rights as an admin"
-    : (consents[value] ?? "Allow " + value);
+    : value.startsWith("unlock:")
+      ? "Unlock " + value.slice("unlock:".length)
+      : (consents[value] ?? "Allow " + value);
 
 /** Reports whether a finding keeps its change from being applied, unless the user allows its remedy's value. */
 export const needsConsent = ({ Severity, Remedy }: PlanFinding) =>

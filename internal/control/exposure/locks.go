@@ -1,0 +1,279 @@
+package exposure
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/policy"
+	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/lib/reach"
+)
+
+// This file derives locks from live checks, and finds the open ways past a lock.
+
+// lockKey identifies a lock among those of all stacks.
+type lockKey struct {
+	holder     string
+	class      cluster.LockClass
+	host, rule string
+	address    string // of ports or an egress list
+}
+
+func keyOf(holder string, lock cluster.Lock) lockKey {
+	key := lockKey{
+		holder: holder,
+		class:  lock.Class,
+		host:   lock.Host,
+		rule:   lock.Rule,
+	}
+	switch {
+	case lock.Class == cluster.LockEgress:
+		key.address = lock.Owner
+	case lock.Rule == "":
+		key.address = formatPorts(lock.Ports, lock.Owner, lock.Target)
+	}
+	return key
+}
+
+// heldLock is a lock with the ID of the record that has it, or would.
+type heldLock struct {
+	cluster.Lock
+	holder string
+}
+
+func (l heldLock) key() lockKey { return keyOf(l.holder, l.Lock) }
+
+// listAddresses returns the addresses by which people name a lock.
+func (v *view) listAddresses(lock cluster.Lock) []string {
+	if lock.Rule == "" {
+		return []string{keyOf("", lock).address}
+	}
+	return v.index.ListAddresses(lock.Host, lock.Rule)
+}
+
+// listLiveLocks returns a lock for each check in the view's scope, without exceptions.
+func (v *view) listLiveLocks() (locks []heldLock) {
+	for _, e := range v.table {
+		if spec := v.find(e.Service); spec != nil && v.hasEdge {
+			for _, lock := range v.listLocksOfRoute(e) {
+				locks = append(locks, heldLock{lock, cluster.LockHolderOf(spec)})
+			}
+		}
+	}
+
+	for _, name := range v.services {
+		spec := v.find(name)
+		if spec == nil {
+			continue
+		}
+
+		for _, p := range v.portsOf(name) {
+			for _, lock := range p.listLocks() {
+				locks = append(locks, heldLock{lock, cluster.LockHolderOf(spec)})
+			}
+		}
+
+		// A policy keeps its own egress list in force.
+		if own := policy.Fill(nil, *spec); hasEgressList(&own) {
+			lock := cluster.Lock{Class: cluster.LockEgress, Owner: name, Value: own.Labels[cluster.LabelEgress]}
+			locks = append(locks, heldLock{lock, cluster.LockHolderOf(spec)})
+		}
+	}
+	return locks
+}
+
+func hasEgressList(spec *swarm.ServiceSpec) bool {
+	egress, _ := cluster.EgressOf(spec.Labels) // validated with the spec
+	return !egress.Covers(nil)
+}
+
+func (v *view) listLocksOfRoute(e *routes.Entry) (locks []cluster.Lock) {
+	for _, host := range v.index.ListHosts(e) {
+		if !v.hasHost(host) || len(v.index.ListAddresses(host, e.Route.Rule)) == 0 {
+			continue
+		}
+
+		for _, c := range e.Checks {
+			lock := e.NewLock(host, c.Class())
+			if c.Kind == routes.ClientRule {
+				// Beside other routers it only chooses who gets which. Alone, it closes the host.
+				if host == "" || !v.hasOneRule(host) {
+					continue
+				}
+				lock.Rule = ruleFor(host)
+			}
+			if lock.Class != "" {
+				locks = append(locks, lock)
+			}
+		}
+	}
+	return locks
+}
+
+func ruleFor(host string) string { return "Host(`" + host + "`)" }
+
+// hasOneRule reports whether all routers that name a host and lead to a service have the same rule.
+func (v *view) hasOneRule(host string) bool {
+	var rules []string
+	for _, e := range v.index.RoutesNaming(host) {
+		if v.listOpenSchemes(e, host) != nil {
+			rules = append(rules, e.Route.Rule)
+		}
+	}
+	return len(slices.Compact(rules)) == 1
+}
+
+// listOpenSchemes returns the schemes over which a route passes a host's requests on to a service.
+func (v *view) listOpenSchemes(e *routes.Entry, host string) (schemes []string) {
+	path := cmp.Or(slices.Concat(v.index.Rule(e.Route.Rule).Prefixes, []string{"/"})...) + "~"
+	for _, scheme := range e.Schemes() {
+		if v.index.Serves(e) && e.Forwards(scheme, host, path) {
+			schemes = append(schemes, scheme)
+		}
+	}
+	return schemes
+}
+
+// way is an address at which visitors get past a lock.
+type way struct {
+	cluster.LockException
+	address string
+	// route is set if the way is a route at the lock's own address, and published if it is a port.
+	route     *routes.Way
+	published reach.PortRange
+}
+
+// canBeBlocked reports whether the edge blocks the way once the lock is stored, unless it is an exception.
+func (w way) canBeBlocked() bool { return w.route != nil && !w.route.IsOpenPath }
+
+func (p ports) newWay(isBeside bool) way {
+	return way{
+		LockException: cluster.LockException{Way: p.address(), Service: p.spec.Name, IsBeside: isBeside},
+		address:       p.address(),
+		published:     p.published,
+	}
+}
+
+func newNamedWay(address, service string, isBeside bool) way {
+	return way{LockException: cluster.LockException{Way: address, Service: service, IsBeside: isBeside},
+		address: address}
+}
+
+func (w way) isWithin(e cluster.LockException) bool {
+	if w.route != nil {
+		return w.route.IsWithin(e.Way)
+	}
+
+	allowed, isPort := reach.ParsePortRange(e.Way)
+	return e.Way == w.Way || (isPort && w.published.First != 0 && allowed.Covers(w.published))
+}
+
+func hasException(lock cluster.Lock, w way) bool {
+	return slices.ContainsFunc(lock.Exceptions, w.isWithin)
+}
+
+// listWays returns the open ways past a lock. live has the view's own locks.
+func (v *view) listWays(lock cluster.Lock, live []heldLock) (ways []way) {
+	switch {
+	case lock.Class == cluster.LockEgress:
+		if spec := v.find(lock.Owner); spec != nil && !hasEgressList(spec) {
+			ways = append(ways, newNamedWay(lock.Owner, lock.Owner, false))
+		}
+		return ways
+	case lock.Rule != "" && !v.hasEdge:
+		return nil
+	case lock.Rule != "":
+		for _, w := range v.index.ListWays(lock.Host, lock.Rule, routes.HasClass(lock.Class)) {
+			exception := cluster.LockException{Way: w.Key(), Service: w.Route.Service}
+			ways = append(ways, way{LockException: exception, address: w.Address(), route: &w})
+		}
+	default:
+		for _, name := range v.services {
+			for _, p := range v.portsOf(name) {
+				if p.isAt(lock) && !p.satisfies(lock) {
+					ways = append(ways, p.newWay(false))
+				}
+			}
+		}
+	}
+
+	isForAll := lock.Class == cluster.LockAddress && findReach(v.records, nil, readOptions(lock)).IsEverybody()
+	if isForAll { // it chooses where the port is, and keeps nobody from the service
+		return ways
+	}
+	return append(ways, v.listWaysBeside(lock, live)...)
+}
+
+// listWaysBeside returns the other addresses at which everybody reaches the container's port that lies behind a lock.
+func (v *view) listWaysBeside(lock cluster.Lock, live []heldLock) (ways []way) {
+	targets := listTargets(lock.Ports, lock.Target)
+	for _, name := range lock.Services {
+		spec := v.find(name)
+		if spec == nil {
+			continue
+		}
+
+		if cluster.UsesNetwork(&spec.TaskTemplate, cluster.HostNetwork) {
+			ways = append(ways, newNamedWay(name+":host", name, true))
+		}
+		for _, p := range v.portsOf(name) {
+			if !p.isAt(lock) && mayOverlap(p.targets(), targets) &&
+				findReach(v.records, spec.Labels, &p.options).IsEverybody() {
+				ways = append(ways, p.newWay(true))
+			}
+		}
+
+		for _, e := range v.listOpenRoutesTo(name) {
+			for _, host := range v.index.ListHosts(e) {
+				// A public site may have a login for one path on each of its host names.
+				isLockedToo := lock.Rule != "" && (v.index.Rule(lock.Rule).Covers(host, "", true) ||
+					host == lock.Host ||
+					slices.ContainsFunc(live, func(l heldLock) bool {
+						return l.Rule != "" && l.Host == host && slices.Contains(l.Services, name)
+					}))
+				leadsThere := mayOverlap(listTargets(reach.PortRange{}, e.Target()), targets)
+				if !isLockedToo && leadsThere && v.listOpenSchemes(e, host) != nil {
+					ways = append(ways, newNamedWay(routes.FormatAddress(host, ""), e.Service, true))
+				}
+			}
+		}
+	}
+	return ways
+}
+
+// listOpenRoutesTo returns the routes without any check that lead to a service.
+func (v *view) listOpenRoutesTo(service string) routes.Table {
+	if v.openRoutes == nil {
+		v.openRoutes = map[string]routes.Table{}
+		for _, e := range v.table {
+			for _, name := range e.Route.Upstream.Services {
+				if len(e.Checks) == 0 && v.hasEdge {
+					v.openRoutes[name] = append(v.openRoutes[name], e)
+				}
+			}
+		}
+	}
+	return v.openRoutes[service]
+}
+
+// makesVoid reports whether a way takes all requests for one of a lock's own addresses, so that its check has no
+// effect.
+func (v *view) makesVoid(w way, lock cluster.Lock) bool {
+	if !w.canBeBlocked() || !slices.Contains(v.listAddresses(lock), w.address) {
+		return false
+	}
+
+	open := w.route.Route
+	isSure := open.Route.Rule == lock.Rule || v.index.Rule(open.Route.Rule).Covers(w.route.Host, w.route.Path+"~",
+		false)
+	hasItsScheme := slices.ContainsFunc(v.index.RoutesNaming(lock.Host), func(e *routes.Entry) bool {
+		return e != open && e.Route.Rule == lock.Rule && slices.Contains(e.Schemes(), w.route.Scheme)
+	})
+	hasItsService := slices.ContainsFunc(open.Route.Upstream.Services, func(name string) bool {
+		return slices.Contains(lock.Services, name)
+	})
+	return isSure && (hasItsScheme || hasItsService)
+}
