@@ -90,6 +90,7 @@ func TestSecondFactor(t *testing.T) {
 	phone.See("Created the safe policy for shop")
 	auditPage(tl, phone, "invitation")
 
+	tl.shoal(1, "console", "2fa", "optional")
 	invitation = tl.shoal(1, "console", "user", "create", "--role", "visitor:shop", "vera")
 	link = tl.listenerURL(2) + regexp.MustCompile(`/#\S+`).FindString(invitation)
 	changeVisitorsAccount(tl, b.Open(t, link, browser.Options{}))

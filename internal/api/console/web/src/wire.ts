@@ -462,7 +462,6 @@ export interface Input {
   Restriction?: string;
   Page?: string;
   Addresses?: string;
-  LoopbackPorts?: ServicePort[];
   RestorePoint?: string;
   Point?: BackupPoint;
   Keep?: string[];
@@ -609,14 +608,6 @@ export interface OIDCSpec {
   TrustMail?: boolean;
 }
 
-export interface OpenDatabase {
-  Service: string;
-  Target: number;
-  Program: string;
-  Published?: number;
-  IsBehindNAT?: boolean;
-}
-
 export interface Operation {
   Action: string;
   CreatedAt: string;
@@ -631,6 +622,7 @@ export interface OperationStep {
   ID?: string;
   Node?: string;
   Replicas?: number;
+  KeptFor?: string;
 }
 
 export interface Outcome {
@@ -694,7 +686,6 @@ export interface Preview {
   Basis: string;
   Findings?: PlanFinding[];
   Stages?: OperationStep[][];
-  OpenDatabases?: OpenDatabase[];
   Restore?: RestorePreview;
 }
 
@@ -848,11 +839,6 @@ export interface Service {
   Routed?: boolean;
   Trial?: Trial;
   Addresses?: string[];
-}
-
-export interface ServicePort {
-  Service: string;
-  Target: number;
 }
 
 export interface ServiceRequests {

@@ -5,6 +5,7 @@ import { post } from "../api";
 import { navigate } from "../router";
 import type { Enrollment, SignInForm, SignInResponse } from "../wire";
 import { type Children, Command, CopyButton, Notice, Page } from "./basics";
+import { closeDialog } from "./dialog";
 import { Field, Form, type Values } from "./form";
 
 /** The recovery codes that have just been made, and the address that the user was on the way to. */
@@ -68,6 +69,7 @@ export function PasswordForm({ step, verb, danger, read, address, confirmation, 
 
     // The codes get a page of their own, because the change of session closes this form.
     issued = { codes: response.RecoveryCodes, address: destination, confirmation };
+    closeDialog();
     navigate("#recovery=", "replaceState");
   }
 
