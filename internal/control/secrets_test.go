@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"testing"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/controltest"
 )
 
@@ -61,4 +63,29 @@ func TestDockersStackRmKeepsTheKeysToData(t *testing.T) {
 	w.wantText(errorOf(create("gone", "gonex_key")), "shoal secret rm gonex_key")
 	w.want(w.RemoveSecretAsDocker(w.root, "gonex_key"), "")
 	w.want(errorOf(create("gone", "gonex_key")), "")
+}
+
+func TestHowLongARemovalKeepsASecret(t *testing.T) {
+	w := newTwoStacks(t)
+	w.put(store.Create(&cluster.Volume{ID: "db", Name: "shop_db", Owners: []string{cluster.StackOwner("shop")}}))
+
+	for _, c := range []struct {
+		stack string
+		mount mount.Mount
+		want  string
+	}{
+		{"shop", mount.Mount{Type: mount.TypeVolume, Source: "shop_db"}, cluster.KeptForVolumes},
+		{"shop", mount.Mount{Type: mount.TypeVolume, Source: "shop_nfs"}, cluster.KeptForOtherData},
+		{"bank", mount.Mount{Type: mount.TypeBind, Source: "/srv/bank"}, cluster.KeptForOtherData},
+		{"bank", mount.Mount{Type: mount.TypeBind, Source: "/srv/bank", ReadOnly: true}, ""},
+		{"bank", mount.Mount{Type: mount.TypeBind, Source: "/var/run/docker.sock"}, ""},
+	} {
+		var spec swarm.ServiceSpec
+		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Mounts: []mount.Mount{c.mount}}
+		secret := &cluster.Secret{}
+		secret.Spec.Labels = map[string]string{cluster.LabelStack: c.stack}
+		if got := control.KeptFor(w.store.Snapshot(), secret, []swarm.ServiceSpec{spec}); got != c.want {
+			t.Errorf("stack %s with %+v: got %q, want %q", c.stack, c.mount, got, c.want)
+		}
+	}
 }
