@@ -110,7 +110,7 @@ func (v inventory) volume(i int) wire.VolumeRow {
 	name := s.Stack + "_" + v.name(i, "db", "uploads", "cache", "tickets", "search", "mail")
 	vol := cluster.VolumeStatus{
 		ID: id(i), Name: name, Ref: name, Home: v.node(i % 4).Name, Size: int64(1+i*7%11) * 9e8,
-		UsedBy: []string{s.Name + ".1"}, Settings: cluster.VolumeSettings{Copies: 1},
+		Services: []string{s.Name}, Settings: cluster.VolumeSettings{Copies: 1},
 		Copies: []cluster.CopyStatus{{Node: v.node((i + 1) % 4).Name, At: ago(2)}},
 	}
 
