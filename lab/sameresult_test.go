@@ -115,10 +115,13 @@ func playSameStory(fl followLab, client sameClient) string {
 	look("restore", client.operate("restore"), "shop_db 1/1 1000000, shop_web 1/1 1000000, revision 5 live")
 	look("remove", client.operate("remove"), "")
 
-	fl.waitFor(time.Minute, "the volume's removal", func(context.Context) error {
-		_, err := fl.tryShoal(1, "volume", "rm", "shop_data")
-		return err
-	})
+	// The leader deletes the data, so that the next story begins without it.
+	file := filepath.Join(fl.t.TempDir(), "compose.yaml")
+	fl.check(os.WriteFile(file, fmt.Appendf(nil, sameStack, "one", ""), 0o600))
+	fl.shoal(1, "compose", "-p", "shop", "-f", file, "down", "--volumes", "--yes")
+	if left := fl.shoal(1, "volume", "ls", "--quiet"); strings.Contains(left, "shop_data") {
+		fl.t.Fatalf("got the volumes %q, want shop_data deleted", left)
+	}
 	return story.String()
 }
 
