@@ -194,7 +194,7 @@ func (c shellClient) operate(command string) (steps []string) {
 
 	out, err := c.run(args...)
 	c.check(err)
-	for line := range strings.Lines(out) {
+	for line := range strings.Lines(strings.ReplaceAll(out, "\n  ", " ")) { // a long note is wrapped
 		isOfGit := strings.HasPrefix(line, "Unfollowing") || strings.Contains(line, "shop_git")
 		if args[0] == "compose" && !isOfGit {
 			steps = append(steps, strings.TrimSpace(line))
