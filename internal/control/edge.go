@@ -199,7 +199,8 @@ func EdgeWarnings(ctx context.Context, snap *store.Snapshot, s *cluster.Service)
 	return listRouteWarnings(visible.To(ctx), snap, s)
 }
 
-// DescribeBlockedRoutes explains, by service, the routes of a stack that respond with 503 because of their labels.
+// DescribeBlockedRoutes explains, by service, the routes of a stack that respond with 503 because of their labels
+// or a lock.
 func DescribeBlockedRoutes(view visible.View, snap *store.Snapshot, stack string) map[string][]string {
 	if snap.Edge() == nil {
 		return nil
@@ -207,9 +208,9 @@ func DescribeBlockedRoutes(view visible.View, snap *store.Snapshot, stack string
 
 	blocked := map[string][]string{}
 	for _, e := range routes.ListBlocked(snap, stack) {
-		sentence := "a route responds with 503 because of its labels"
+		sentence := "a route responds with 503 because of its labels or a lock"
 		if view.SeesValues(stack) { // the problem can quote a label
-			sentence = fmt.Sprintf("route %q: %s", e.Route.Rule, describeProblem(view, snap, e))
+			sentence = fmt.Sprintf("route %q: %s", e.WrittenRule(), describeProblem(view, snap, e))
 		}
 		if !slices.Contains(blocked[e.Service], sentence) {
 			blocked[e.Service] = append(blocked[e.Service], sentence)

@@ -273,7 +273,7 @@ type StackService struct {
 	// It is false if everybody can reach a port of the service. HasOpenPaths means that some paths are exempt.
 	RequiresSignIn bool `json:",omitempty"`
 	HasOpenPaths   bool `json:",omitempty"`
-	// BlockedRoutes explains each route of the service that responds with 503 because of its labels.
+	// BlockedRoutes explains each route of the service that responds with 503 because of its labels or a lock.
 	BlockedRoutes []string `json:",omitempty"`
 	// WaitsFor says what the rollout waits for before it changes the service.
 	WaitsFor string `json:",omitempty"`

@@ -24,6 +24,8 @@ type Change struct {
 	// IsRemoval means that it only removes something, which no lock refuses. If it GoesBack, a lock refuses only what
 	// the edge cannot block.
 	IsRemoval, GoesBack bool
+	// IsFromFiles means that it has all that the holder is meant to serve, so none of its own locks may be left blocking.
+	IsFromFiles bool
 }
 
 // Cause is why an [Opening] needs a person's word.
@@ -179,7 +181,8 @@ func (j *judgement) judgeLock(lock *knownLock, now heldLock, isLive bool) {
 		case j.isUnlocked(w.address, o.NeedsAdmin):
 			lock.except(w)
 			j.add(o, Unlocked)
-		case slices.ContainsFunc(lock.blocked, w.isWithin): // that is not this change's doing
+		case slices.ContainsFunc(lock.blocked, w.isWithin) && !(j.IsFromFiles && lock.holder == j.Holder):
+			// That is not this change's doing.
 		case w.canBeBlocked() && (j.IsRemoval || j.GoesBack || j.waitsForCheck(known, w)):
 			j.add(o, Blocked)
 		case j.IsRemoval:

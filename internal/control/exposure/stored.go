@@ -251,6 +251,20 @@ func StoreBeforeUndo(snap *store.Snapshot, stack string, back []swarm.ServiceSpe
 	return j.had.editRecords(snap, stack, nil).listWrites()
 }
 
+// ListBlocked returns the addresses at which a stack's stored locks would block the routes of these specs.
+func ListBlocked(snap *store.Snapshot, stack string, specs []swarm.ServiceSpec) (addresses []string) {
+	v := newViewOfSpecs(snap, specs...)
+	for _, lock := range findStoredLocks(snap, stack) {
+		if lock.Rule == "" || snap.Edge() == nil {
+			continue
+		}
+		for _, w := range v.index.ListBlockedWays(lock) {
+			addresses = append(addresses, w.Address())
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(addresses)))
+}
+
 // DescribeLocked returns the live spec of a service. For a removed one, it returns a spec with only its egress list.
 func DescribeLocked(snap *store.Snapshot, spec *swarm.ServiceSpec) *swarm.ServiceSpec {
 	if s, isStored := snap.ServiceByName(spec.Name); isStored {

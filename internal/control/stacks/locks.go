@@ -18,6 +18,7 @@ import (
 	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -89,13 +90,15 @@ func (s *submission) judgeLocks(ctx context.Context, before, after *store.Snapsh
 		IsOfEdge: control.ChangesEdge(before, after),
 	}
 	c.Unlocked, c.MayReturn, c.GoesBack = control.ListUnlocked(ctx, s.Allow), s.hasInFiles, s.cause.GoesBack()
+	c.IsFromFiles = s.cause == transition.Deploy
 
-	specs, isChanged := control.StackSpecs(before, s.stack), c.IsOfEdge
+	_, hasStoredLocks := store.Get[*cluster.Locks](before, s.stack)
+	specs, needsCheck := control.StackSpecs(before, s.stack), c.IsOfEdge || hasStoredLocks
 	maps.Copy(specs, control.StackSpecs(after, s.stack))
 	for name := range specs {
-		isChanged = isChanged || control.ChangesExposure(findSpec(before, name), findSpec(after, name))
+		needsCheck = needsCheck || control.ChangesExposure(findSpec(before, name), findSpec(after, name))
 	}
-	if !isChanged && len(c.Unlocked) == 0 {
+	if !needsCheck && len(c.Unlocked) == 0 {
 		return nil, nil
 	}
 
@@ -123,17 +126,27 @@ func findSpec(snap *store.Snapshot, service string) *swarm.ServiceSpec {
 }
 
 // storeLocksBeforeUndo keeps closed what a failed revision has closed, if its undo gives the address to another
-// service.
-func (d draft) storeLocksBeforeUndo(stack string, undo []*cluster.ServiceChange) {
+// service. It returns a sentence, or none, on what then responds with 503.
+func (d draft) storeLocksBeforeUndo(stack string, undo []*cluster.ServiceChange) []string {
 	var back []swarm.ServiceSpec
+	after := control.StackSpecs(d.snapshot(), stack)
 	for _, c := range undo {
+		delete(after, c.Name)
 		if c.Spec != nil {
-			back = append(back, *c.Spec)
+			back, after[c.Name] = append(back, *c.Spec), *c.Spec
 		}
 	}
-	if len(back) > 0 && d.snapshot().UpgradeIsFinished() {
-		d.putAll(exposure.StoreBeforeUndo(d.snapshot(), stack, back))
+	if len(back) == 0 || !d.snapshot().UpgradeIsFinished() {
+		return nil
 	}
+
+	d.putAll(exposure.StoreBeforeUndo(d.snapshot(), stack, back))
+	blocked := exposure.ListBlocked(d.snapshot(), stack, slices.Collect(maps.Values(after)))
+	if len(blocked) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("The earlier version lacks the check of %s, which responds with 503. To open it, run: %s",
+		text.List(blocked), shoalapi.FormatUnlockCommand(stack, blocked...))}
 }
 
 // Unlock is [control.Control.Unlock].

@@ -331,8 +331,6 @@ func (u *stackUser) listAllowedValues(command stackCommand, f field, before, aft
 		return nil
 	case f.path == pathReplicas && (command == byRestore || command == byRollbackWithData) && before.isStopped():
 		return []string{recorded} // whoever restores a stack that is stopped as a whole wants it to run
-	case (command == byRestore || command == byRollbackWithData) && inheritsSignIn(f, before, after):
-		return []string{"true"}
 	case command == byAutomaticRollback:
 		// A migration is not undone, and a database stays on the files that it has upgraded. If it has also got a new
 		// name, the service with the old name does not return.
@@ -343,10 +341,6 @@ func (u *stackUser) listAllowedValues(command stackCommand, f field, before, aft
 		}
 		if f.path == "Labels/"+cluster.LabelSignIn && len(after.latest.KeptRestrictions) > 0 {
 			return []string{kept, "true"} // a sign-in of the failed revision stays
-		}
-		hasClosedRoutes := slices.Contains(after.latest.KeptRestrictions, "closed routes of "+stackName+"_"+f.service)
-		if f.path == "Labels/shoal.http" && hasClosedRoutes {
-			return []string{recorded} // a site that the failed revision has moved behind a sign-in does not return
 		}
 		if strings.HasPrefix(f.path, "TaskTemplate/") && before.ofReplicas.hasService(f.service) {
 			return []string{kept, before.ofReplicas[f]} // a hotfix that no replica has had may go
@@ -370,18 +364,6 @@ func (u *stackUser) listAllowedValues(command stackCommand, f field, before, aft
 		return []string{recorded}
 	}
 	return []string{kept}
-}
-
-// inheritsSignIn reports whether a field is the sign-in of a service that has taken a signed-in site from another.
-func inheritsSignIn(f field, before, after stackState) bool {
-	sitesOf := func(state stackState, service string) string { return state.live[field{service, "Labels/shoal.http"}] }
-	for other, value := range before.live {
-		isSignedIn := other.path == "Labels/"+cluster.LabelSignIn && value == "true" && other.service != f.service
-		if isSignedIn && other.path == f.path && sitesOf(before, other.service) == sitesOf(after, f.service) {
-			return true
-		}
-	}
-	return false
 }
 
 // listValuesOfFate returns what a field that was changed by hand may be after a command.

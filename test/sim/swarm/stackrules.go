@@ -7,7 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"shoal.dev/shoal/internal/control/exposure"
+
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
@@ -109,8 +112,14 @@ func (u *stackUser) checkPort(v verdict) {
 	}
 }
 
-// isOutagePlanned reports whether a person has stopped or removed something that the site needs.
+// isOutagePlanned reports whether a person has stopped or removed something that the site needs, or a lock blocks
+// the site.
 func (u *stackUser) isOutagePlanned() bool {
+	isBlocking := func(l shoalapi.Lock) bool { return l.Address == siteHost && l.State == shoalapi.LockBlocking }
+	if slices.ContainsFunc(exposure.ListLocks(u.world.snapshot()), isBlocking) {
+		return true
+	}
+
 	isNeeded := func(name string) bool { return name == "web" || name == "proxy" || isDatabaseService(name) }
 	return !u.memory.isWanted || slices.ContainsFunc(u.listStopped(u.readState()), isNeeded)
 }
@@ -223,7 +232,7 @@ func (u *stackUser) checkExposure(v verdict) {
 			if in.is("stack restrictions") {
 				return in.has("--end") && in.err == nil
 			}
-			return in.has("restrictions", "--publish-add") || in.is("service rollback")
+			return in.has("restrictions", "--unlock", "--publish-add") || in.is("service rollback")
 		}
 		return slices.ContainsFunc(v.clients, asksForIt) || strings.Contains(messages, string(r))
 	}

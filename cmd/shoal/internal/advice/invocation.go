@@ -65,7 +65,7 @@ func (in *Invocation) SetDeployed(stack string, isProtected bool, find func(isNa
 // swarmCommands matches the commands that mean the same on each manager. The others, such as `swarm leave`, are
 // meant for a certain machine, and this client's --context could send them to the wrong one.
 const swarmCommands = `deploy|compose|stack|status|env|service|secret|config|network|volume|backup|image|node|edge|` +
-	`dns|alert|policy|registry|token|console|ports|upgrade|takeover|cloud|exec|tag|top|logs|unpause|--node|` +
+	`dns|alert|policy|registry|token|console|ports|unlock|upgrade|takeover|cloud|exec|tag|top|logs|unpause|--node|` +
 	`swarm\s+(?:health|finish-upgrade|rotate-keys|join-token)`
 
 var (

@@ -27,7 +27,7 @@ var changingCommands = []struct {
 	options      options
 }{
 	{group: "service", names: "create update scale rollback rm run rebalance promote"},
-	{group: "", names: "deploy"},
+	{group: "", names: "deploy unlock"},
 	{group: "compose", names: "up down stop start restart kill rm"},
 	{group: "stack", names: "deploy rm rollback restore follow sync unfollow previews protect unprotect maintenance"},
 	{group: "stack", names: "sleep wake"},

@@ -27,7 +27,7 @@ func (s *Survey) listMissed() (names []string) {
 	return names
 }
 
-// listBlocked returns the services with a route that responds with 503 because of its labels.
+// listBlocked returns the services with a route that responds with 503 because of its labels or a lock.
 func (s *Survey) listBlocked() (names []string) {
 	for _, service := range s.Services {
 		if len(service.BlockedRoutes) > 0 {
