@@ -184,6 +184,7 @@ func (j *judgement) judgeLock(lock *knownLock, now heldLock, isLive bool) {
 		case slices.ContainsFunc(lock.blocked, w.isWithin) && !(j.IsFromFiles && lock.holder == j.Holder):
 			// That is not this change's doing.
 		case w.canBeBlocked() && (j.IsRemoval || j.GoesBack || j.waitsForCheck(known, w)):
+			lock.mustStore = true // the edge obeys only stored locks
 			j.add(o, Blocked)
 		case j.IsRemoval:
 			lock.except(w)

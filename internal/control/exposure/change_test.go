@@ -364,6 +364,21 @@ func TestOneServiceAtATime(t *testing.T) {
 	})
 }
 
+func TestAWayBackPastAnotherServicesCheckIsBlocked(t *testing.T) {
+	m := newMockSwarm(t)
+	m.deploy("web" + site + signIn)
+
+	// Only the service that goes back changes, so the lock of web is not stored for another reason.
+	before, api := m.store.Snapshot(), specsOf("api" + site + "/api")["api"]
+	m.write(m.store, store.Create(&cluster.Service{Service: swarm.Service{ID: "api", Spec: api}}))
+	c := Change{Before: before, After: m.store.Snapshot(), Holder: "s", Services: []string{"api"}, GoesBack: true}
+	m.write(m.store, Judge(c).Writes...)
+
+	if got := m.listBlocked(); !slices.Equal(got, []string{"a.test/api"}) {
+		t.Errorf("got a 503 at %q, want one at a.test/api", got)
+	}
+}
+
 func TestAnUnlockOpensOnlyWhatItIsUsedFor(t *testing.T) {
 	m := newMockSwarm(t)
 	const closed, withException = "web" + host + login, "web" + host + login + exception + "Method(`OPTIONS`)"
