@@ -151,6 +151,16 @@ func (m mockSwarm) force(services string) {
 	}
 }
 
+// update writes the specs of services that exist, and judges nothing.
+func (m mockSwarm) update(services string) {
+	for name, spec := range specsOf(services) {
+		s, _ := m.store.Snapshot().ServiceByName(name)
+		s = s.Clone().(*cluster.Service)
+		s.Spec = spec
+		m.write(m.store, store.PutSpec(s))
+	}
+}
+
 // listBlocked returns the addresses at which a lock makes the edge respond with 503.
 func (m mockSwarm) listBlocked() (addresses []string) {
 	for _, e := range routes.Build(m.store.Snapshot()) {
@@ -376,6 +386,29 @@ func TestAWayBackPastAnotherServicesCheckIsBlocked(t *testing.T) {
 
 	if got := m.listBlocked(); !slices.Equal(got, []string{"a.test/api"}) {
 		t.Errorf("got a 503 at %q, want one at a.test/api", got)
+	}
+}
+
+func TestAnExceptionEndsWhenNothingNeedsIt(t *testing.T) {
+	const closed, hook = "web" + host + login, exception + "PathPrefix(`/hook`)"
+	m := newMockSwarm(t)
+	for _, services := range []string{closed + "; old" + hook, closed + "; new" + hook, closed + "; new"} {
+		m.force(services)
+	}
+	if got := m.deploy(closed + "; new" + hook); got != "refused a.test/hook" {
+		t.Errorf("after a rename: got %q, want a refusal", got)
+	}
+
+	// Here the check's own service ends it, and then changes alone.
+	const plain, secure = "site shoal.http=http://a.test; ", "adm" + admin + login
+	m = newMockSwarm(t)
+	m.force(plain + secure)
+	m.force(plain + secure + " traefik.http.routers.r.tls=false")
+
+	c := Change{Before: m.store.Snapshot(), Holder: "s", Services: []string{"adm"}}
+	m.update(secure)
+	if c.After = m.store.Snapshot(); len(Judge(c).Openings) != 1 {
+		t.Errorf("got %+v, want plain HTTP refused", Judge(c).Openings)
 	}
 }
 

@@ -118,13 +118,17 @@ func (v *view) collectLocks(stored, live []heldLock) *lockSet {
 func (v *view) updateExceptions(lock *knownLock, live []heldLock) {
 	ways, isStored := v.listWays(lock.Lock, live), lock.mustStore
 	lock.Exceptions = slices.DeleteFunc(slices.Clone(lock.Exceptions), func(e cluster.LockException) bool {
-		isInView := v.find(e.Service) != nil && (lock.Rule == "" || v.hasEdge) && slices.Contains(v.services, e.Service)
+		// A check that grows ends an exception too, as when its route gets the second scheme.
+		isOwnersChange := lock.isLive && lock.Rule != "" && !e.IsBeside && slices.Contains(v.services, lock.Owner)
+		isInView := v.find(e.Service) != nil && (lock.Rule == "" || v.hasEdge) &&
+			(slices.Contains(v.services, e.Service) || isOwnersChange)
 		return isInView && !slices.ContainsFunc(ways, func(w way) bool { return w.isWithin(e) })
 	})
 
 	for _, w := range ways {
-		switch {
-		case hasException(lock.Lock, w):
+		switch i := slices.IndexFunc(lock.Exceptions, w.isWithin); {
+		case i >= 0: // after a rename, it would wait for the old name and never end
+			lock.Exceptions[i].Service = w.Service
 		case isStored && w.canBeBlocked():
 			lock.blocked = append(lock.blocked, w.LockException)
 		default:
