@@ -412,6 +412,20 @@ func TestAnExceptionEndsWhenNothingNeedsIt(t *testing.T) {
 	}
 }
 
+func TestAnAddressThatIsBlockedOverOneSchemeIsListedForBoth(t *testing.T) {
+	const public = "web traefik.http.routers.o.entrypoints=web,websecure traefik.http.routers.o.rule=Host(`a.test`)" +
+		open + "/admin"
+	m := newMockSwarm(t)
+	m.force(public + "; adm" + admin + allowlist + "10.0.0.0/8")
+	m.apply(Change{Before: m.store.Snapshot(), Holder: "s", IsRemoval: true}, specsOf(public))
+
+	const want = "[{a.test [web] [sign-in]} {a.test/admin [web] [nobody (503, locked)]} " +
+		"{http://a.test/admin [web] [anyone]}]"
+	if got := fmt.Sprint(ListEndpoints(m.store.Snapshot())); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestAnUnlockOpensOnlyWhatItIsUsedFor(t *testing.T) {
 	m := newMockSwarm(t)
 	const closed, withException = "web" + host + login, "web" + host + login + exception + "Method(`OPTIONS`)"

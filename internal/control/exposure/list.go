@@ -26,6 +26,7 @@ type Route struct {
 	entry      *routes.Entry
 	rule       httproute.Rule
 	host, path string // "" unless the address has them
+	isLocked   bool   // a lock makes it respond with 503
 }
 
 // Covers reports whether the route matches the requests for the address of another.
@@ -86,9 +87,9 @@ func ListEndpoints(snap *store.Snapshot) (all []shoalapi.PublicEndpoint) {
 	v := newView(snap, wholeScope(snap))
 	blocking := slices.DeleteFunc(routes.Build(snap), func(e *routes.Entry) bool { return !e.IsClosed })
 	var checked []string
-	for _, r := range v.listSites() {
+	for _, r := range v.listSites(blocking) {
 		access := describeAccess(snap, r.entry, r.path)
-		if r.host != "" && isLocked(blocking, r) {
+		if r.isLocked {
 			access = []string{"nobody (503, locked)"}
 		}
 		all = append(all, shoalapi.PublicEndpoint{Address: r.Address, Services: r.entry.Route.Upstream.Services,
@@ -113,7 +114,7 @@ func ListEndpoints(snap *store.Snapshot) (all []shoalapi.PublicEndpoint) {
 
 // listSites returns each address and open path with the route that gets its requests. One that the route gets only over
 // HTTP is marked as in the label shoal.http.
-func (v *view) listSites() (sites []Route) {
+func (v *view) listSites(blocking routes.Table) (sites []Route) {
 	named := v.listRoutes()
 	for _, r := range named {
 		for _, path := range r.entry.OpenPaths.List() {
@@ -126,8 +127,9 @@ func (v *view) listSites() (sites []Route) {
 	slices.SortStableFunc(named, func(a, b Route) int { return cmp.Compare(a.Address, b.Address) })
 
 	type key struct {
-		address string
-		entry   *routes.Entry
+		address  string
+		entry    *routes.Entry
+		isLocked bool
 	}
 	seen := map[key]bool{}
 	for _, r := range named {
@@ -136,11 +138,17 @@ func (v *view) listSites() (sites []Route) {
 			if r.host != "" {
 				site.entry = v.index.FindRecipient(scheme, r.host, r.path)
 			}
-			if site.entry == nil || seen[key{r.Address, site.entry}] || !site.entry.Forwards(scheme, r.host, r.path) {
+			if site.entry == nil || !site.entry.Forwards(scheme, r.host, r.path) {
 				continue
 			}
 
-			seen[key{r.Address, site.entry}] = true
+			site.isLocked = r.host != "" && isLocked(blocking, site, scheme == "http" && site.entry.Route.HTTP)
+			row := key{r.Address, site.entry, site.isLocked}
+			if seen[row] {
+				continue
+			}
+
+			seen[row] = true
 			if scheme == "http" && r.host != "" && site.entry.Route.HTTP {
 				site.Address = "http://" + r.Address
 			}
@@ -150,11 +158,12 @@ func (v *view) listSites() (sites []Route) {
 	return sites
 }
 
-// isLocked reports whether one of the routes that locks have added stands before a site's own.
-func isLocked(blocking routes.Table, site Route) bool {
+// isLocked reports whether one of the routes that locks have added stands before a site's own. A lock may
+// have an exception for one scheme.
+func isLocked(blocking routes.Table, site Route, isOverHTTP bool) bool {
 	return slices.ContainsFunc(blocking, func(e *routes.Entry) bool {
 		rule, err := httproute.ParseRule(e.Route.Rule)
-		return err == nil && strings.HasPrefix(e.Route.Name, site.entry.Route.Name+"-") &&
+		return err == nil && e.Route.HTTP == isOverHTTP && strings.HasPrefix(e.Route.Name, site.entry.Route.Name+"-") &&
 			rule.Covers(site.host, site.path, false)
 	})
 }
