@@ -426,6 +426,19 @@ func TestAnAddressThatIsBlockedOverOneSchemeIsListedForBoth(t *testing.T) {
 	}
 }
 
+func TestARemovalThatUncoversAnOpenPathBlocksIt(t *testing.T) {
+	const web = "web" + site + open + "/admin/hook"
+	m := newMockSwarm(t)
+	m.force(web + "; adm" + admin + login)
+
+	got := m.apply(Change{Before: m.store.Snapshot(), Holder: "s", IsRemoval: true}, specsOf(web))
+	const want = "[{a.test [web] [sign-in]} {a.test/admin/hook [web] [nobody (503, locked)]}]"
+	list := fmt.Sprint(ListEndpoints(m.store.Snapshot()))
+	if !strings.Contains(got, "blocked a.test/admin/hook") || list != want {
+		t.Errorf("got %q and %s, want %s", got, list, want)
+	}
+}
+
 func TestAnUnlockOpensOnlyWhatItIsUsedFor(t *testing.T) {
 	m := newMockSwarm(t)
 	const closed, withException = "web" + host + login, "web" + host + login + exception + "Method(`OPTIONS`)"

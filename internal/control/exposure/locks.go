@@ -147,7 +147,7 @@ type way struct {
 }
 
 // canBeBlocked reports whether the edge blocks the way once the lock is stored, unless it is an exception.
-func (w way) canBeBlocked() bool { return w.route != nil && !w.route.IsOpenPath }
+func (w way) canBeBlocked() bool { return w.route != nil }
 
 func (p ports) newWay(isBeside bool) way {
 	return way{
@@ -262,7 +262,7 @@ func (v *view) listOpenRoutesTo(service string) routes.Table {
 // makesVoid reports whether a way takes all requests for one of a lock's own addresses, so that its check has no
 // effect.
 func (v *view) makesVoid(w way, lock cluster.Lock) bool {
-	if !w.canBeBlocked() || !slices.Contains(v.listAddresses(lock), w.address) {
+	if w.route == nil || w.route.IsOpenPath || !slices.Contains(v.listAddresses(lock), w.address) {
 		return false
 	}
 

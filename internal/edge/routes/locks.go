@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -65,9 +66,7 @@ func (x *Index) listStoredLocks(snap *store.Snapshot) iter.Seq[cluster.Lock] {
 // ListBlockedWays returns the routes that would serve a lock's address without its class, and are no exceptions.
 func (x *Index) ListBlockedWays(lock cluster.Lock) []Way {
 	return slices.DeleteFunc(x.ListWays(lock.Host, lock.Rule, HasClass(lock.Class)), func(w Way) bool {
-		return w.IsOpenPath || slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool {
-			return w.IsWithin(e.Way)
-		})
+		return slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool { return w.IsWithin(e.Way) })
 	})
 }
 
@@ -76,6 +75,11 @@ func (x *Index) newLockedEntry(snap *store.Snapshot, lock cluster.Lock, w Way, n
 	rule := fmt.Sprintf("(%s) && (%s)", lock.Rule, open.Route.Rule)
 	if lock.Host != "" {
 		rule = fmt.Sprintf("Host(%#q) && %s", lock.Host, rule)
+	}
+	for _, path := range open.OpenPaths.List() {
+		if w.IsOpenPath && httproute.OpenPaths(path).Covers(w.Path) { // the route's other paths have their login
+			rule += fmt.Sprintf(" && (Path(%#q) || PathPrefix(%#q))", path, strings.TrimSuffix(path, "/")+"/")
+		}
 	}
 	if _, err := httproute.ParseRule(rule); err != nil { // it has become too long
 		rule = open.Route.Rule
