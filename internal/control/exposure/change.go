@@ -207,9 +207,15 @@ func (j *judgement) judgeLock(lock *knownLock, now heldLock, isLive bool) {
 
 func (j *judgement) changes(service string) bool { return slices.Contains(j.Services, service) }
 
-// waitsForCheck reports whether a wider route only gets a lock's requests until the lock's own service is back.
+// waitsForCheck reports whether a wider route only gets a lock's requests until a service with such a check is back.
+// That need not be the lock's own, if the lock is that of the wider route with its open paths.
 func (j *judgement) waitsForCheck(lock cluster.Lock, w way) bool {
-	return w.route.Route.Router.Priority < lock.Priority && j.after.find(lock.Owner) == nil && j.MayReturn(lock.Owner)
+	return slices.ContainsFunc(j.had.locks, func(other *knownLock) bool {
+		isThere := other.Class == lock.Class && other.Host == lock.Host && other.Rule != "" &&
+			j.after.index.Rule(other.Rule).Covers(w.route.Host, w.route.Path, true)
+		return (isThere || keyOf(other.holder, lock) == other.key()) && w.route.Route.Router.Priority < other.Priority &&
+			j.after.find(other.Owner) == nil && j.MayReturn(other.Owner)
+	})
 }
 
 // judgeNewLock finds what leaves a new check without effect. Its other ways are its exceptions.

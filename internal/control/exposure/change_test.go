@@ -439,6 +439,18 @@ func TestARemovalThatUncoversAnOpenPathBlocksIt(t *testing.T) {
 	}
 }
 
+func TestAnOpenPathWaitsForTheLoginAboveIt(t *testing.T) {
+	const web = "web" + site + open + "/admin"
+	m := newMockSwarm(t)
+	m.force(web + "; adm" + admin + login)
+	m.deploy("")
+
+	c := Change{Before: m.store.Snapshot(), Holder: "s", MayReturn: func(string) bool { return true }}
+	if got := m.apply(c, specsOf(web)); got != "blocked a.test/admin" {
+		t.Errorf("got %q, want a 503 until adm is back", got)
+	}
+}
+
 func TestAnUnlockOpensOnlyWhatItIsUsedFor(t *testing.T) {
 	m := newMockSwarm(t)
 	const closed, withException = "web" + host + login, "web" + host + login + exception + "Method(`OPTIONS`)"
