@@ -439,6 +439,20 @@ func TestARemovalThatUncoversAnOpenPathBlocksIt(t *testing.T) {
 	}
 }
 
+func TestAnUndoKeepsTheExceptionsOfTheRoutesThatReturn(t *testing.T) {
+	const closed = "web" + host + login + "; "
+	const live, failed = closed + "hook" + site + "/hook", closed + "hook" + exception + "PathPrefix(`/hook`)"
+	m := newMockSwarm(t)
+	m.force(live)
+	m.force(failed)
+
+	m.write(m.store, StoreBeforeUndo(m.store.Snapshot(), "s", slices.Collect(maps.Values(specsOf(live))))...)
+	m.update("hook" + site + "/hook")
+	if got := m.listBlocked(); got != nil {
+		t.Errorf("got a 503 at %q, want none", got)
+	}
+}
+
 func TestAnOpenPathWaitsForTheLoginAboveIt(t *testing.T) {
 	const web = "web" + site + open + "/admin"
 	m := newMockSwarm(t)

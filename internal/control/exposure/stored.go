@@ -250,7 +250,10 @@ func StoreBeforeUndo(snap *store.Snapshot, stack string, back []swarm.ServiceSpe
 	j := newJudgement(Change{Before: snap, After: snap, Holder: stack}, findScope(names, snap))
 	for _, lock := range j.had.locks {
 		isNamed := func(address string) bool { return slices.Contains(returning, address) }
-		lock.mustStore = lock.Rule != "" && slices.ContainsFunc(j.before.listAddresses(lock.Lock), isNamed)
+
+		// One that is stored stays as it is, since the routes that return need their earlier exceptions.
+		lock.mustStore = !lock.mustStore && lock.Rule != "" &&
+			slices.ContainsFunc(j.before.listAddresses(lock.Lock), isNamed)
 	}
 	return j.had.editRecords(snap, stack, nil).listWrites()
 }
