@@ -179,7 +179,10 @@ func (j *judgement) judgeLock(lock *knownLock, now heldLock, isLive bool) {
 
 		switch {
 		case j.isUnlocked(w.address, o.NeedsAdmin):
-			lock.except(w)
+			// A port that gets another bind address is locked to that one, and an exception would open it to all.
+			if !isLive || lock.Rule != "" || w.IsBeside {
+				lock.except(w)
+			}
 			j.add(o, Unlocked)
 		case slices.ContainsFunc(lock.blocked, w.isWithin) && !(j.IsFromFiles && lock.holder == j.Holder):
 			// That is not this change's doing.

@@ -453,6 +453,15 @@ func TestAnUndoKeepsTheExceptionsOfTheRoutesThatReturn(t *testing.T) {
 	}
 }
 
+func TestAnotherBindAddressIsLockedInItsTurn(t *testing.T) {
+	m := newMockSwarm(t)
+	m.force("db 1:1" + local)
+	m.force("pg 1:1" + at + "10.0.0.1")
+	if got := findRecord(m.store.Snapshot(), "s").Items; len(got) != 1 || got[0].Exceptions != nil {
+		t.Errorf("got %+v, want one lock without an exception, which would outlast an undo", got)
+	}
+}
+
 func TestAnOpenPathWaitsForTheLoginAboveIt(t *testing.T) {
 	const web = "web" + site + open + "/admin"
 	m := newMockSwarm(t)
