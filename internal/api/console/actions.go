@@ -72,6 +72,9 @@ func allActions() map[string]action {
 		"remove-variables": {roles.Deploy, findStack, removeVariables, previewed},
 		"end-restriction":  {roles.Administer, findStack, endRestriction, previewed},
 
+		"unlock":      {roles.Deploy, findLockHolder, unlockAddress, direct},
+		"undo-unlock": {roles.Deploy, findLockHolder, undoUnlock, direct},
+
 		"begin-maintenance": {roles.Operate, findStack, beginMaintenance, direct},
 		"end-maintenance":   {roles.Operate, findStack, endMaintenance, direct},
 

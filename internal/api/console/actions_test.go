@@ -115,7 +115,7 @@ func TestRolesOfActions(t *testing.T) {
 		"start": "shop_api", "stop": "shop_api", "remove": "shop_api", "remove-secret": "shop_api",
 		"start-stack": "shop", "stop-stack": "shop", "restart-stack": "shop",
 		"remove-variables":  "shop",
-		"begin-maintenance": "shop", "end-maintenance": "shop",
+		"begin-maintenance": "shop", "end-maintenance": "shop", "unlock": "shop", "undo-unlock": "shop",
 		"sync-stack": "shop", "promote": "shop_api", "protect-stack": "shop", "change-variables": "shop",
 		"create-from-git": "shop", "change-git-settings": "shop", "disconnect-git": "shop", "rollback-with-data": "shop",
 	}
@@ -259,7 +259,7 @@ func TestRotationOfTheEdgesConfigSaysWhatItOpens(t *testing.T) {
 
 	f.write(store.Create(&cluster.Stack{ID: "bank", IsProtected: true}))
 	refusal := f.post("admin", "rotate-config/preview", in)
-	const want = "'shoal config rotate --allow restrictions'"
+	const want = "'shoal config rotate' and --allow restrictions"
 	got := strings.Join(strings.Fields(strings.ReplaceAll(refusal.Body.String(), `\n`, " ")), " ")
 	if refusal.Code == http.StatusOK || !strings.Contains(got, want) {
 		t.Errorf("got status %d and %s, want a refusal with %s", refusal.Code, got, want)

@@ -22,8 +22,6 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	var details subprocess.Head
 	edit.Stack = c.target.name
 	edit.Allow, edit.ListsLosses = c.input.Allow, c.isDryRun
-	if !c.isDryRun { // the user answers after the preview, whose basis must stay the same
-	}
 
 	program := child.Program{Path: c.server.cfg.Client, Dir: cmp.Or(c.server.cfg.TempDir, os.TempDir())}
 	err := program.Run(ctx, child.Call{

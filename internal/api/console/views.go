@@ -71,6 +71,8 @@ func (s *Server) buildView(ctx context.Context, o *observation, name string) (an
 		return s.fetchCanary(ctx, r, arg)
 	case "sites":
 		return r.Sites(), nil
+	case "locks":
+		return r.Locks(arg), nil
 	case "volumes":
 		return r.Volumes(), nil
 	case "backups":

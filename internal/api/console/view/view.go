@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/lib/usage"
@@ -35,6 +36,8 @@ type Swarm struct {
 
 	countOnce sync.Once
 	census    census
+	locksOnce sync.Once
+	locks     []shoalapi.Lock
 }
 
 // Reader builds views for one person.

@@ -41,7 +41,7 @@ func TestBehavior(t *testing.T) {
 		"losses":           testLosses,
 		"remedies":         testRemedies,
 		"operations":       testOperations,
-		"open databases":   testOpenDatabases,
+		"locks":            testLocks,
 		"restore":          testRestore,
 		"maintenance":      testMaintenance,
 		"generated value":  testGeneratedVariable,

@@ -386,6 +386,7 @@ func (v inventory) views() map[string]any {
 			ServiceRow: s, TaskList: tasks, UpdatedAt: ago(18), Deploys: []time.Time{ago(18)}, MemoryLimit: 600 << 20,
 			Settings: []wire.Setting{{Path: "image", Value: s.Image}}, Can: allActions,
 		},
+		"locks":  v.locks(),
 		"task":   wire.Task{TaskRow: v.task(3), Stack: s.Stack, CreatedAt: ago(90), Can: allActions},
 		"node":   wire.Node{NodeRow: v.node(0), TaskList: tasks, Platform: "linux/amd64", Can: allActions},
 		"join":   wire.Join{Worker: "shoal swarm join --token " + strings.Repeat("x", 85) + " 192.0.2.11:2377"},

@@ -24,6 +24,25 @@ func addStackViews(views map[string]any, change wire.Change) map[string]any {
 	return views
 }
 
+func (v inventory) locks() (view wire.Locks) {
+	if v.services == 0 {
+		return view
+	}
+
+	add := func(address string, class cluster.LockClass, state shoalapi.LockState, exceptions ...string) {
+		lock := shoalapi.Lock{Address: address, Class: string(class), Stack: "shop", State: state, Exceptions: exceptions}
+		lock.Service = v.service(0).Name
+		view.Locks = append(view.Locks, wire.LockRow{Lock: lock, NeedsAdmin: class == cluster.LockAddress})
+	}
+	add("5432/tcp", cluster.LockAddress, shoalapi.LockLive)
+	add("old.example.org"+v.suffix, cluster.LockLogin, shoalapi.LockKept)
+	add("shop.example.org/admin", cluster.LockLogin, shoalapi.LockLive, "shop.example.org/admin/hooks")
+	add("shop.example.org/metrics", cluster.LockNetwork, shoalapi.LockBlocking)
+	add("tools.example.org", "", shoalapi.LockUnlocked)
+	add("tools.example.org", cluster.LockLogin, shoalapi.LockLive)
+	return view
+}
+
 func (v inventory) variable(i int) wire.VariableRow {
 	id := cluster.VariableID{File: cluster.DotEnv, Name: v.name(i, "CARD_TIMEOUT", "MAIL_PASSWORD", "SITE")}
 	return wire.VariableRow{VariableID: id, ChangedBy: "anna", ChangedAt: ago(90 + 2000*i)}
@@ -56,27 +75,34 @@ func testLosses(t *testing.T, s *fakeServer, p *browser.Page) {
 	p.Until(`document.querySelector(".review .end button")?.ariaDisabled === "true"`)
 }
 
-func testOpenDatabases(t *testing.T, s *fakeServer, p *browser.Page) {
-	db := cluster.ServicePort{Service: "shop_db", Target: 5432}
-	cache := cluster.ServicePort{Service: "shop_cache", Target: 6379}
+func testLocks(t *testing.T, s *fakeServer, p *browser.Page) {
 	s.update(func(st *state) {
-		st.preview.OpenDatabases = []shoalapi.OpenDatabase{
-			{ServicePort: db, Program: "PostgreSQL"},
-			{ServicePort: cache, Program: "Redis"},
-		}
+		remedy := shoalapi.Remedy{Allow: shoalapi.UnlockPrefix + "shop.example.org/admin"}
+		st.preview.Findings = []shoalapi.PlanFinding{{Severity: shoalapi.SeverityRefusal, Text: "no login", Remedy: remedy}}
 	})
 
 	p.Visit("#/stack/shop")
-	p.Press("Roll back to revision 11", "Publish port 6379 only on 127.0.0.1, also in later deploys")
+	p.See("except shop.example.org/admin/hooks", "missing, so 503", "unlocked for the next change", "Requires an admin")
+	p.Press("Unlock shop.example.org/admin")
+	p.SeeIn("dialog", "Its check stays for now")
 	p.Audit()
-	p.Press("Roll back")
+	p.Press("Unlock")
 	p.Until(noDialog)
-	wantApplied(t, s, wire.Input{
-		Target:        "shop",
-		Basis:         "first",
-		Revision:      11,
-		LoopbackPorts: []cluster.ServicePort{db},
-	})
+	p.Press("Undo unlock of tools.example.org", "Undo unlock")
+	p.Until(noDialog)
+
+	p.Press("Roll back to revision 11")
+	p.SeeIn("dialog", "no login")
+	p.Until(`document.querySelector("dialog .primary").ariaDisabled === "true"`)
+	p.Press("Unlock shop.example.org/admin", "Roll back")
+	p.Until(noDialog)
+	wantApplied(t, s,
+		wire.Input{Target: "shop", Address: "shop.example.org/admin"},
+		wire.Input{Target: "shop", Address: "tools.example.org"},
+		wire.Input{Target: "shop", Basis: "first", Revision: 11, Allow: []string{"unlock:shop.example.org/admin"}})
+
+	p.Visit("#/stacks")
+	p.See("Locks of removed stacks")
 }
 
 func testGeneratedVariable(t *testing.T, s *fakeServer, p *browser.Page) {

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
 // Sites is the view "sites".
@@ -14,6 +15,18 @@ type Sites struct {
 	// Nodes and Warnings are for admins.
 	Nodes    []cluster.EdgeNode `json:",omitempty"`
 	Warnings []string           `json:",omitempty"`
+}
+
+// Locks is the view "locks/STACK". Without a stack, it has the locks of removed stacks and of single services.
+type Locks struct {
+	Locks []LockRow `json:",omitempty"`
+}
+
+// LockRow describes a lock, or an address that is unlocked for the next change.
+type LockRow struct {
+	shoalapi.Lock
+	// NeedsAdmin means that the reader cannot unlock the address, or take that back.
+	NeedsAdmin bool `json:",omitempty"`
 }
 
 // Volumes is the view "volumes".

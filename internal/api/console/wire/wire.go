@@ -85,6 +85,7 @@ type Input struct {
 	Protect bool     `json:",omitempty"` // protect-stack
 
 	Restriction string `json:",omitempty"` // end-restriction: the name of a [shoalapi.KeptRestriction]
+	Address     string `json:",omitempty"` // unlock, undo-unlock: that of a [LockRow]
 
 	// Page and Addresses are for begin-maintenance. Without Page, that of the last maintenance stays.
 	Page      *string `json:",omitempty"`

@@ -23,7 +23,7 @@ const typesFile = "src/wire.ts"
 var messages = []any{
 	wire.Frame{}, wire.Input{}, wire.Outcome{}, wire.ShellMessage{}, wire.SwarmCard{},
 	wire.Overview{}, wire.Service{}, wire.Task{}, wire.Node{}, wire.Join{}, wire.Stack{}, wire.Source{},
-	wire.Activity{}, wire.Alerts{}, wire.Volumes{}, wire.Progress{}, wire.Images{}, wire.Sites{},
+	wire.Activity{}, wire.Alerts{}, wire.Volumes{}, wire.Progress{}, wire.Images{}, wire.Sites{}, wire.Locks{},
 	wire.RevisionChanges{}, wire.VolumeBackups{}, shoalapi.Variables{}, shoalapi.DeployKey{}, shoalapi.FollowLog{},
 	shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
 	wire.SignInResponse{}, wire.SiteEntry{}, wire.SecondFactorStatus{},

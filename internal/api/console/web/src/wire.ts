@@ -460,6 +460,7 @@ export interface Input {
   Commit?: string;
   Protect?: boolean;
   Restriction?: string;
+  Address?: string;
   Page?: string;
   Addresses?: string;
   RestorePoint?: string;
@@ -479,6 +480,20 @@ export interface Input {
 export interface Join {
   Worker: string;
   Manager: string;
+}
+
+export interface LockRow {
+  Address: string;
+  Class?: string;
+  Stack?: string;
+  Service?: string;
+  State: string;
+  Exceptions?: string[];
+  NeedsAdmin?: boolean;
+}
+
+export interface Locks {
+  Locks?: LockRow[];
 }
 
 export interface LogLine {

@@ -8,6 +8,7 @@ import { DialogButton } from "../parts/dialog";
 import { Diff } from "../parts/diff";
 import { FollowSection } from "../parts/follow";
 import { FormDialog, TextField } from "../parts/form";
+import { LocksSection } from "../parts/locks";
 import { MaintenanceButton, MaintenanceNotice } from "../parts/maintenance";
 import { KeptSection, OperationNotices, stackOperations } from "../parts/operations";
 import { perform } from "../parts/perform";
@@ -107,6 +108,7 @@ export function StacksPage() {
             empty={empty}
           />
           <KeptSection />
+          <LocksSection />
         </Page>
       )}
     </Loaded>
@@ -241,6 +243,7 @@ function StackDetails({ stack }: { stack: Stack }) {
       <RestoreNotices {...stack} />
       <RolloutSection stack={stack} />
       <AddressesSection stack={stack} />
+      <LocksSection stack={Name} />
       <FollowSection stack={stack} />
       <Services services={services} stack={Name} />
       <VariablesSection stack={stack} />
