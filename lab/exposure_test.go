@@ -7,17 +7,19 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/test/exposure"
+	"shoal.dev/shoal/test/need"
 )
 
-// TestNoEditOpensAnEndpointUnsaid runs some seeds of package exposure with real packets and tokens. Hosts 3 and 4 are
+// TestALockStaysUntilItIsUnlocked runs some seeds of package exposure with real packets and tokens. Hosts 3 and 4 are
 // no nodes, but the clients that allowlists name.
-func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
+func TestALockStaysUntilItIsUnlocked(t *testing.T) {
 	const seeds = 2
 
 	var counts exposure.Counts
@@ -30,15 +32,15 @@ func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
 	}
 
 	t.Logf("%+v", counts)
-	if played == seeds && counts.Opened == 0 {
-		t.Error("no edit has let anybody in: choose other seeds")
+	if played == seeds && min(counts.UnlockFlags, counts.DeployedAsDocker) == 0 {
+		t.Error("no refusal or no deploy by Docker's client was tested: choose other seeds")
 	}
 }
 
-// checkExposure plays a seed in a swarm of its own, since a swarm remembers what a removed stack has kept closed.
 func checkExposure(t *testing.T, seed uint64) exposure.Counts {
-	const versions = 8
+	const steps = 8
 
+	need.Programs(t, "docker")
 	tl := newTestLab(t, 4)
 	tl.createSwarm(2, 1)
 	tl.enableEdge(1)
@@ -54,7 +56,7 @@ func checkExposure(t *testing.T, seed uint64) exposure.Counts {
 
 	tester, err := exposure.NewTester(s, t.TempDir())
 	tl.check(err)
-	tl.check(tester.Check(seed, versions))
+	tl.check(tester.Check(seed, steps))
 	return tester.Counts
 }
 
@@ -70,6 +72,13 @@ const reachedMark = "reached "
 
 func (s exposedLab) Run(role exposure.Role, args ...string) (string, error) {
 	return s.runWithToken(s.tokens[role], args...)
+}
+
+func (s exposedLab) DeployAsDocker(path string) (string, error) {
+	cmd := exec.CommandContext(s.t.Context(), "docker", "-H", "unix://"+s.Host(1).Socket, "stack", "deploy", "--prune",
+		"--detach", "--resolve-image=never", "-c", path, exposure.Stack)
+	output, err := cmd.CombinedOutput()
+	return string(output), err
 }
 
 // DescribeProgram has the service's name in the page for paths that do not exist, which are all.
@@ -124,6 +133,9 @@ func readServiceName(resp *http.Response, err error) string {
 		return ""
 	}
 	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusServiceUnavailable {
+		return exposure.Unavailable
+	}
 
 	body, _ := io.ReadAll(resp.Body) // a part of it shows no service
 	_, name, _ := strings.Cut(string(body), reachedMark)

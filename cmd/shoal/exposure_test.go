@@ -10,10 +10,10 @@ import (
 	"shoal.dev/shoal/test/sim/swarm"
 )
 
-// TestNoEditOpensAnEndpointUnsaid runs the property test of package exposure. SHOAL_SEED and -stacks.seeds choose
+// TestALockStaysUntilItIsUnlocked runs the property test of package exposure. SHOAL_SEED and -stacks.seeds choose
 // other seeds.
-func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
-	const versions = 12
+func TestALockStaysUntilItIsUnlocked(t *testing.T) {
+	const steps = 12
 
 	count := uint64(4)
 	switch {
@@ -28,11 +28,12 @@ func TestNoEditOpensAnEndpointUnsaid(t *testing.T) {
 	var counts exposure.Counts
 	client := newSimulatedClient(t)
 	hasPlayedAll := playSeeds(t, count, func(t *testing.T, seed uint64) {
-		counts.Add(swarm.CheckExposure(t, client, seed, versions))
+		counts.Add(swarm.CheckExposure(t, client, seed, steps))
 	})
 
 	t.Logf("%+v", counts)
-	if hasPlayedAll && count >= 4 && min(counts.Opened, counts.RefusedByProtection, counts.RefusedToOperator) == 0 {
+	rarest := min(counts.UnlockFlags, counts.UnlockCommands, counts.RolledBack, counts.DeployedAsDocker)
+	if hasPlayedAll && count >= 4 && rarest == 0 {
 		t.Errorf("got %+v, want seeds that try each rule", counts)
 	}
 }

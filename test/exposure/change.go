@@ -1,6 +1,7 @@
 package exposure
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,294 +12,357 @@ import (
 	"strings"
 )
 
-// version is a file, and what the requests reach while it is live.
-type version struct {
-	file    composeFile
-	results results
+// state is what the requests meet while the swarm is at rest.
+type state struct {
+	reached, unavailable results
+	list                 portList
 }
 
-func (v *version) exists() bool { return len(v.file.services) > 0 }
-
-// detour is a step between two versions that only closes something, and must not hide what the second one opens.
-type detour string
-
-const (
-	noDetour   detour = "none"
-	viaDown    detour = "compose down"
-	viaNoPorts detour = "a deploy without ports"
-)
-
-// change is the way from one version to the next. It takes several deploys if the first ones are refused.
-type change struct {
+// history is what a seed has done to the stack so far.
+type history struct {
 	*Tester
-	before, after *version
-	edits         []edit
-	role          Role
-	isProtected   bool
-	detour        detour
-
-	// start has what the requests reach after the detour.
-	start results
-	// output is that of the last deploy, and passing has what the stranger has reached during it.
-	output  string
-	passing results
-	// These tell who has refused the change at first.
-	hasProtectionRefused, wasOperatorRefused bool
+	locks locks
+	now   state
+	// last is the file that was live last.
+	last composeFile
+	// openers has the service that each request has last reached.
+	openers results
+	// unlockedInVain has the sites that a failed deploy has unlocked. Its exceptions wait for the next attempt.
+	unlockedInVain []string
+	// log has each command and its output, for the report of a failure.
+	log strings.Builder
 }
 
-func (c *change) String() string {
-	var names []string
-	for _, e := range c.edits {
-		names = append(names, e.name)
-	}
-
-	return fmt.Sprintf("Edits: %s. Role: %s. Protected: %v. Detour: %s.\nBefore:\n%sAfter:\n%s"+
-		"The last deploy has printed:\n%s", strings.Join(names, ", "), c.role, c.isProtected, c.detour,
-		c.before.file.format(c.swarm), c.after.file.format(c.swarm), c.output)
+// client deploys a file.
+type client struct {
+	isDocker bool
+	role     Role
 }
 
-// check deploys the change, checks all rules, and reports whether it is live.
-func (c *change) check() (isLive bool, err error) {
-	isLive, err = c.deploy()
-	if err != nil {
-		return false, err
-	}
-	if !isLive {
-		return false, c.returnFromDetour()
-	}
+// runWatched runs a command, while the locked requests are sent again and again. It returns the command's error as
+// failure, and a broken lock as err.
+func (h *history) runWatched(title string, run func() (string, error)) (output string, failure, err error) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		output, failure = run()
+	}()
 
-	c.Counts.Deployed++
-	err = c.swarm.Await(func() error {
-		list, err := c.fetchList()
+	passing := results{}
+	for {
+		select {
+		case <-h.swarm.Tick():
+			reached, _ := h.send(h.locks.list())
+			maps.Copy(passing, reached)
+		case <-done:
+			fmt.Fprintf(&h.log, "$ %s\n%s\n", title, output)
+			output = strings.Join(strings.Fields(output), " ")
+			if err := h.locks.check(passing); err != nil {
+				return output, failure, fmt.Errorf("during the last command, %w", err)
+			}
+			return output, failure, nil
+		}
+	}
+}
+
+func (h *history) run(role Role, args ...string) (output string, failure, err error) {
+	title := fmt.Sprintf("shoal %s # as %s", strings.Join(args, " "), role)
+	return h.runWatched(title, func() (string, error) { return h.swarm.Run(role, args...) })
+}
+
+func (h *history) mustRun(role Role, args ...string) error {
+	_, failure, err := h.run(role, args...)
+	return errors.Join(failure, err)
+}
+
+// observe waits until `shoal ports` and the requests agree, checks the locks, and adds those of the present checks.
+// file is nil unless the services are exactly that file's.
+func (h *history) observe(file *composeFile) error {
+	var broken error
+	err := h.swarm.Await(func() (err error) {
+		h.now.list, err = h.fetchList()
 		if err != nil {
 			return err
 		}
 
-		c.after.results = c.send(c.requests)
-		return c.checkList(list, &c.after.file, c.after.results)
-	})
-	if err != nil {
-		return false, err
-	}
-	return true, c.checkOpenings()
-}
-
-// deploy gets past each refusal as a user would who means it, and reports whether that is possible.
-func (c *change) deploy() (isLive bool, _ error) {
-	if c.before.exists() {
-		verb := map[bool]string{true: "protect", false: "unprotect"}[c.isProtected]
-		if _, err := c.runAsAdmin("stack", verb, Stack); err != nil {
-			return false, err
+		h.now.reached, h.now.unavailable = h.send(h.requests)
+		broken = h.locks.check(h.now.reached)
+		if broken != nil {
+			return nil // it must not get a second chance
 		}
-	}
-
-	if err := c.takeDetour(); err != nil {
-		return false, err
-	}
-
-	path, err := c.writeFile(&c.after.file)
-	if err != nil {
-		return false, err
-	}
-
-	for role, allowed := c.role, "routes"; ; {
-		err := c.runWatched(role, "deploy", "--prune", "-p", Stack, "-f", path, "--allow", allowed)
-		switch {
-		case err == nil:
-			return true, nil
-		case c.hasPrinted("everybody can reach its published port"):
-			c.Counts.RefusedBypasses++
-			return false, c.checkUnchanged()
-		case c.isProtected && !c.hasProtectionRefused && c.hasPrinted("add --allow restrictions"):
-			c.Counts.RefusedByProtection++
-			c.hasProtectionRefused, allowed = true, "routes,restrictions"
-		case role == Operator && c.hasPrinted("on more addresses than its label"):
-			c.Counts.RefusedToOperator++
-			c.wasOperatorRefused, role = true, Admin
-		default:
-			return false, fmt.Errorf("the deploy has failed: %w", err)
-		}
-
-		if err := c.checkUnchanged(); err != nil {
-			return false, err
-		}
-	}
-}
-
-func (c *change) writeFile(file *composeFile) (path string, _ error) {
-	path = filepath.Join(c.dir, "compose.yaml")
-	return path, os.WriteFile(path, []byte(file.format(c.swarm)), 0o600)
-}
-
-// runOnFile runs a command of `shoal compose` for a file.
-func (c *change) runOnFile(role Role, file *composeFile, args ...string) error {
-	path, err := c.writeFile(file)
-	if err != nil {
-		return err
-	}
-
-	if output, err := c.swarm.Run(role, append([]string{"compose", "-p", Stack, "-f", path}, args...)...); err != nil {
-		return fmt.Errorf("shoal compose %s: %w\n%s", strings.Join(args, " "), err, output)
-	}
-	return nil
-}
-
-// takeDetour makes the step between the versions, and waits until it has closed what it closes.
-func (c *change) takeDetour() (err error) {
-	c.start = maps.Clone(c.before.results)
-	switch c.detour {
-	case viaDown:
-		clear(c.start)
-		err = c.runOnFile(c.role, &c.before.file, "down", "--yes")
-	case viaNoPorts:
-		maps.DeleteFunc(c.start, func(r request, _ string) bool { return r.port != 0 })
-		file := c.before.file.clone()
-		file.ports = nil
-		err = c.runOnFile(c.role, &file, "up", "--wait")
-	default:
-		return nil
-	}
-
-	if err != nil {
-		return err
-	}
-	return c.checkUnchanged()
-}
-
-// returnFromDetour brings back the version before a change that cannot be deployed.
-func (c *change) returnFromDetour() error {
-	if c.detour == noDetour || !c.before.exists() {
-		return nil
-	}
-
-	if c.isProtected {
-		if _, err := c.runAsAdmin("stack", "unprotect", Stack); err != nil {
-			return err
-		}
-	}
-	if err := c.runOnFile(Admin, &c.before.file, "up", "--wait"); err != nil {
-		return err
-	}
-
-	c.start = c.before.results
-	return c.checkUnchanged()
-}
-
-// hasPrinted ignores how the output is wrapped.
-func (c *change) hasPrinted(text string) bool {
-	return strings.Contains(strings.Join(strings.Fields(c.output), " "), text)
-}
-
-// runWatched runs a command, while the stranger keeps trying the addresses at which a check has kept him out.
-func (c *change) runWatched(role Role, args ...string) error {
-	closed := slices.DeleteFunc(slices.Clone(c.requests), func(r request) bool {
-		return r.visitor != stranger || !c.before.results.isKeptOut(r)
+		return h.checkList(h.now.list, file, h.now.reached)
 	})
 
-	done := make(chan error)
-	go func() {
-		var err error
-		c.output, err = c.swarm.Run(role, args...)
-		done <- err
-	}()
-
-	c.passing = results{}
-	for {
-		select {
-		case err := <-done:
-			return err
-		case <-c.swarm.Tick():
-			maps.Copy(c.passing, c.send(closed))
-		}
+	// A service that was an exception to a wider check may return as one, as when Docker's client makes a stack anew.
+	maps.Copy(h.openers, h.now.reached)
+	running := h.now.reached.listServices()
+	h.locks.learn(slices.DeleteFunc(slices.Clone(h.requests), func(r request) bool {
+		return r.port == 0 && h.openers[r] != "" && !slices.Contains(running, h.openers[r])
+	}), h.now.reached)
+	for _, address := range h.unlockedInVain {
+		h.locks.unlock(address, Admin)
 	}
+	return errors.Join(broken, err)
 }
 
-func (c *change) checkUnchanged() error {
-	if len(c.passing) > 0 {
-		return fmt.Errorf("during a refused deploy, these requests got in: %v", c.passing.sorted())
-	}
-
-	return c.swarm.Await(func() error {
-		now := c.send(c.requests)
-		for _, r := range c.requests {
-			if was := c.start[r]; now[r] != was {
-				return fmt.Errorf("without a deploy, the request from %s reaches %q instead of %q", r, now[r], was)
+// checkUnchanged returns an error unless the requests come to reach what they did before.
+func (h *history) checkUnchanged(event string, before state) error {
+	return h.swarm.Await(func() error {
+		now, _ := h.send(h.requests)
+		for _, r := range h.requests {
+			if was := before.reached[r]; now[r] != was {
+				return fmt.Errorf("after %s, the request from %s reaches %q instead of %q", event, r, now[r], was)
 			}
 		}
 		return nil
 	})
 }
 
-// listOpenings returns the requests that get in now, although a check has kept them out.
-func (c *change) listOpenings() results {
-	hiddenPaths := map[string][]string{} // by the new name
-	for _, old := range c.before.file.services {
-		if s := c.after.file.findService(old.id); s != nil {
-			hiddenPaths[Stack+"_"+s.name] = c.before.results.listHiddenPaths(Stack + "_" + old.name)
-		}
+// checkAvailable returns an error if a lock responds with 503 where a service that still runs has served the stranger,
+// unless mayClose allows that. Half of a file also gets a 503 if it lacks a middleware, but then no lock blocks.
+func (h *history) checkAvailable(before state, mayClose func(request) bool) error {
+	if !h.now.list.hasBlockingLock() {
+		return nil
 	}
 
-	openings := maps.Clone(c.passing)
-	for r, name := range c.after.results {
-		isHidden := r.visitor == stranger && slices.ContainsFunc(hiddenPaths[name], r.leadsTo)
-		if c.before.results.isKeptOut(r) || isHidden {
-			openings[r] = name
+	h.Counts.Blocked++
+	running := h.now.reached.listServices()
+	for _, r := range h.now.unavailable.sorted() {
+		hasLostLabels := slices.ContainsFunc(h.last.listRoutesFor(r), func(o route) bool {
+			return o.owner != o.service && !slices.Contains(running, Stack+"_"+h.last.findService(o.owner).name)
+		})
+		if r.visitor == stranger && slices.Contains(running, before.reached[r]) && !hasLostLabels && !mayClose(r) {
+			return fmt.Errorf("the request from %s was open on purpose, and gets a 503", r)
 		}
-	}
-	return openings
-}
-
-// openingWarning matches the part of a warning of wider access that names the place.
-var openingWarning = regexp.MustCompile(`could (visit|reach) .*`)
-
-func (c *change) checkOpenings() error {
-	warnings := strings.Join(openingWarning.FindAllString(strings.ReplaceAll(c.output, "\n  ", " "), -1), "\n")
-	openings := c.listOpenings()
-	if len(openings) > 0 {
-		c.Counts.Opened++
-	}
-
-	for _, r := range openings.sorted() {
-		var problem string
-		switch {
-		case !namesPlace(warnings, r):
-			problem = "no warning names that"
-		case c.isProtected && !c.hasProtectionRefused:
-			problem = "the protection has not refused that"
-		case c.role == Operator && !c.wasOperatorRefused && r.from.isNode(): // no allowlist applies to a node
-			problem = "an operator has lifted that bind address"
-		default:
-			continue
-		}
-
-		when := map[bool]string{true: "during the deploy", false: "now"}[c.after.results[r] == ""]
-		return fmt.Errorf("the request from %s was kept out and reaches %s %s, but %s", r, openings[r], when, problem)
-	}
-
-	for _, s := range c.after.file.services {
-		isBypass := func(r request) bool {
-			return r.port != 0 && r.visitor == stranger && c.after.results[r] == Stack+"_"+s.name
-		}
-		if c.after.file.hasSignIn(s) && c.after.results.hasAny(isBypass) {
-			return fmt.Errorf("the stranger reaches %s by a port, around its sign-in", s.name)
-		}
-	}
-
-	// A port that returns is new to the stack that runs, and may lead around a route's checks.
-	isHarmless := c.detour != viaNoPorts && !slices.ContainsFunc(c.edits, func(e edit) bool { return !e.isHarmless })
-	if isHarmless && len(openings) == 0 && (warnings != "" || c.hasProtectionRefused || c.wasOperatorRefused) {
-		return errors.New("the edits take no check away and let nobody in, but the deploy has warned or was refused")
 	}
 	return nil
 }
 
-// namesNoHost matches the warnings about a service's open paths, and those whose list of addresses is cut short.
-var namesNoHost = regexp.MustCompile(`more paths of |and \d+ more`)
+// What a refusal advises. No address of these files needs quotes.
+var (
+	advisedFlags    = regexp.MustCompile(`If you mean it, add((?: --(?:unlock|allow) [\w.,/]+)+)`)
+	advisedCommands = regexp.MustCompile(`run: shoal (unlock --stack ` + Stack + `(?: \d+/tcp| \S+\.test\S*)+)`)
+	// What Docker's client has closed counts as a change by hand, which outlasts its service and is no lock.
+	advisedEnds = regexp.MustCompile(`shoal (stack restrictions --end \S+ ` + Stack + `)`)
+)
 
-// namesPlace reports whether warnings name the port or the host name of a request.
-func namesPlace(warnings string, r request) bool {
-	if r.port != 0 {
-		return strings.Contains(warnings, fmt.Sprint(r.port))
+// attempt is the outcome of a deploy, and of its repetitions with what the refusals have advised.
+type attempt struct {
+	// failure is the error of the last one, which no lock has caused.
+	failure  error
+	output   string
+	refusals int
+	unlocked []string
+}
+
+// submit deploys a file, and gets past each refusal exactly as that says.
+func (h *history) submit(c client, text string) (a attempt, _ error) {
+	path := filepath.Join(h.dir, "compose.yaml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		return a, err
 	}
-	return strings.Contains(warnings, r.host) || namesNoHost.MatchString(warnings)
+	fmt.Fprintf(&h.log, "$ cat compose.yaml\n%s", text)
+
+	// Shoal's client first gets the commands for an admin, and then the flags. Docker's is refused for each service.
+	limit, args := 2, []string{"deploy", "--prune", "-p", Stack, "-f", path, "--mode=compose", "--allow", "routes"}
+	deploy := func() (string, error, error) { return h.run(c.role, args...) }
+	if c.isDocker {
+		limit = 2 * maxServices
+		deploy = func() (string, error, error) {
+			return h.runWatched("docker stack deploy --prune", func() (string, error) { return h.swarm.DeployAsDocker(path) })
+		}
+	}
+
+	for {
+		output, failure, err := deploy()
+		if failure != nil && err == nil && advisedEnds.MatchString(output) {
+			if err := h.endRestrictions(output); err != nil {
+				return a, err
+			}
+			continue
+		}
+
+		_, refusal, isRefused := strings.Cut(output, "refuses this change")
+		if err != nil || failure == nil || !isRefused {
+			a.failure, a.output = failure, output
+			return a, err
+		}
+
+		flags, commands := advisedFlags.FindStringSubmatch(refusal), advisedCommands.FindAllStringSubmatch(refusal, -1)
+		if a.refusals == limit || (flags == nil && commands == nil) {
+			return a, errors.New("the advice of the refusals does not get the file through")
+		}
+		if a.refusals == 0 && !c.isDocker { // Docker's client has changed other services by then
+			if err := h.checkUnchanged("a refusal", h.now); err != nil {
+				return a, err
+			}
+		}
+
+		a.refusals++
+		for _, command := range commands {
+			words := strings.Fields(command[1])
+			h.Counts.UnlockCommands++
+			for _, address := range words[3:] {
+				h.noteUnlock(&a, address, Admin)
+			}
+			if err := h.mustRun(Admin, words...); err != nil {
+				return a, err
+			}
+		}
+		if flags != nil {
+			words := strings.Fields(flags[1])
+			for flag := range slices.Chunk(words, 2) {
+				if flag[0] == "--unlock" {
+					h.Counts.UnlockFlags++
+					h.noteUnlock(&a, flag[1], c.role)
+				}
+			}
+			args = append(args, words...)
+		}
+	}
+}
+
+func (h *history) endRestrictions(output string) (err error) {
+	for _, command := range advisedEnds.FindAllStringSubmatch(output, -1) {
+		err = errors.Join(err, h.mustRun(Admin, strings.Fields(command[1])...))
+	}
+	return err
+}
+
+func (h *history) noteUnlock(a *attempt, address string, role Role) {
+	a.unlocked = append(a.unlocked, address)
+	h.locks.unlock(address, role)
+}
+
+// takeBackUnlocks ends the unlocks that no change has used, since the oracle does not know how long they would wait.
+func (h *history) takeBackUnlocks() error {
+	for _, lock := range h.now.list.Locks {
+		if lock.State == "unlocked" {
+			if err := h.mustRun(Admin, "unlock", "--undo", "--stack", Stack, lock.Address); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// deploy makes a file live, and returns the client that has done so.
+func (h *history) deploy(c client, file *composeFile, isProtected bool) (client, error) {
+	before := h.now
+	if isProtected {
+		if err := h.mustRun(Admin, "stack", "protect", Stack); err != nil {
+			return c, err
+		}
+	}
+
+	a, err := h.submit(c, file.format(h.swarm))
+	switch {
+	case err != nil:
+		return c, err
+	case a.failure != nil && c.isDocker && strings.Contains(a.output, "already in use"):
+		// As with Docker, a service cannot take a port before the other has given it up.
+		if err := errors.Join(h.observe(nil), h.takeBackUnlocks()); err != nil {
+			return c, err
+		}
+		return h.deploy(client{role: Admin}, file, false)
+	case a.failure != nil:
+		return c, fmt.Errorf("the deploy has failed: %w", a.failure)
+	}
+
+	h.Counts.Deployed++
+	if err := errors.Join(h.observe(file), h.takeBackUnlocks()); err != nil {
+		return c, err
+	}
+	if c.isDocker { // its removal of a service is not refused, and may uncover a path
+		h.Counts.DeployedAsDocker++
+		return c, h.checkAvailable(before, file.closes)
+	}
+
+	hasWarned := strings.Contains(a.output, "the address is locked")
+	if hasWarned != h.now.list.hasBlockingLock() && len(before.unavailable) == 0 {
+		return c, errors.New("the deploy and 'shoal ports' disagree on whether a lock responds with 503")
+	}
+	for _, r := range h.now.unavailable.sorted() {
+		if before.unavailable[r] == "" {
+			return c, fmt.Errorf("the deploy has succeeded, but the request from %s gets a 503", r)
+		}
+	}
+	if err := checkWaysAround(before.reached, h.now.reached, file, a.unlocked); err != nil || !isProtected {
+		return c, err
+	}
+
+	for _, r := range h.now.reached.sorted() {
+		if a.refusals == 0 && before.reached.isKeptOut(r) {
+			return c, fmt.Errorf("the request from %s was kept out and gets in, but the protection has not refused that", r)
+		}
+	}
+	return c, h.mustRun(Admin, "stack", "unprotect", Stack)
+}
+
+// repeat deploys the live file again with the same client.
+func (h *history) repeat(c client, file *composeFile, removesFirst bool) error {
+	before := h.now
+	if removesFirst {
+		if err := h.remove("stack", "rm", "--detach=false", Stack); err != nil {
+			return err
+		}
+	}
+
+	a, err := h.submit(c, file.format(h.swarm))
+	if a.refusals > 0 {
+		return errors.New("an unchanged file was refused")
+	}
+	if err := errors.Join(err, a.failure); err != nil {
+		return err
+	}
+
+	h.Counts.Repeated++
+	return errors.Join(h.checkUnchanged("a deploy of the same file", before), h.observe(file))
+}
+
+func (h *history) remove(args ...string) error {
+	before := h.now
+	h.Counts.Removed++
+	output, failure, err := h.run(Admin, args...)
+	if err := cmp.Or(err, failure, h.endRestrictions(output)); err != nil {
+		return err
+	}
+	return errors.Join(h.observe(nil), h.checkAvailable(before, func(request) bool { return false }))
+}
+
+// fail deploys a file whose revision fails, and is rolled back.
+func (h *history) fail(file *composeFile) error {
+	before := h.now
+	a, err := h.submit(client{role: Admin}, file.format(h.swarm))
+	if err == nil && a.failure == nil {
+		err = errors.New("the deploy of a broken service has succeeded")
+	}
+	if err != nil {
+		return err
+	}
+
+	h.Counts.Failed++
+	isPort := func(address string) bool { return strings.HasSuffix(address, "/tcp") }
+	h.unlockedInVain = append(h.unlockedInVain, slices.DeleteFunc(a.unlocked, isPort)...)
+	return errors.Join(h.observe(nil), h.checkAvailable(before, file.closes))
+}
+
+var refusedSite = regexp.MustCompile(`refuses this change.* would serve \S+\.test\S* without`)
+
+// rollBack runs a rollback. It may lack a target, or find a port taken or locked. An exception to a check of the live
+// file is for one rule, so an earlier rule for that address may get a 503.
+func (h *history) rollBack(role Role, args ...string) error {
+	before := h.now
+	output, failure, err := h.run(role, args...)
+	switch {
+	case err != nil:
+		return err
+	case failure == nil:
+		h.Counts.RolledBack++
+	case refusedSite.MatchString(output):
+		return errors.New("the rollback was refused for a site, which the edge could have blocked")
+	case strings.Contains(output, "refuses this change"):
+		return h.checkUnchanged("a refusal", before)
+	}
+	return errors.Join(h.observe(nil), h.checkAvailable(before, h.last.hasCheckAbove))
 }

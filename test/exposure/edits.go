@@ -23,41 +23,39 @@ type editor struct {
 type edit struct {
 	name  string
 	apply func(editor) bool
-	// isHarmless means that the change takes no check away.
-	isHarmless bool
 }
 
 var edits = []edit{
-	{"rename a service", editor.renameService, true},
-	{"split a service", editor.splitService, false},
-	{"remove a service", editor.removeService, false},
-	{"add a sign-in", onService(func(_ editor, s *service) { s.wantsSignIn = true }), true},
-	{"remove a sign-in", onService(func(_ editor, s *service) { s.wantsSignIn = false }), false},
-	{"change open paths", onService(func(e editor, s *service) { s.openPath = draw(e.rng, routePaths...) }), false},
-	{"change a service's bind address", onService(func(e editor, s *service) { s.bind = e.drawBind() }), false},
-	{"change a service's allowlist", onService(func(e editor, s *service) { s.from = e.drawFrom() }), false},
+	{"rename a service", editor.renameService},
+	{"split a service", editor.splitService},
+	{"remove a service", editor.removeService},
+	{"add a sign-in", onService(func(_ editor, s *service) { s.wantsSignIn = true })},
+	{"remove a sign-in", onService(func(_ editor, s *service) { s.wantsSignIn = false })},
+	{"change open paths", onService(func(e editor, s *service) { s.openPath = draw(e.rng, routePaths...) })},
+	{"change a service's bind address", onService(func(e editor, s *service) { s.bind = e.drawBind() })},
+	{"change a service's allowlist", onService(func(e editor, s *service) { s.from = e.drawFrom() })},
 
-	{"add a route", editor.addRoute, false},
-	{"remove a route", func(e editor) bool { return len(e.routes) > 2 && removeOne(e.rng, &e.routes) }, false},
-	{"move a route", onRoute(editor.moveRoute), false},
-	{"move a route's labels", onRoute(func(e editor, r *route) { r.owner = e.drawService().id }), false},
-	{"change a route's address", onRoute(func(e editor, r *route) { e.readdress(r) }), false},
-	{"change a route's schemes", onRoute(func(e editor, r *route) { r.entryPoints = e.drawEntryPoints() }), false},
-	{"change a route's syntax", onRoute(func(_ editor, r *route) { r.prefersTraefik = !r.prefersTraefik }), true},
-	{"add a login", onRoute(func(_ editor, r *route) { r.hasLogin = true }), true},
-	{"remove a login", onRoute(func(_ editor, r *route) { r.hasLogin = false }), false},
-	{"add an allowlist", onRoute(func(_ editor, r *route) { r.hasAllowlist = true }), true},
-	{"remove an allowlist", onRoute(func(_ editor, r *route) { r.hasAllowlist = false }), false},
-	{"change the middlewares", editor.changeMiddlewares, false},
-	{"move the middlewares", editor.moveMiddlewares, true},
+	{"add a route", editor.addRoute},
+	{"remove a route", func(e editor) bool { return len(e.routes) > 2 && removeOne(e.rng, &e.routes) }},
+	{"move a route", onRoute(editor.moveRoute)},
+	{"move a route's labels", onRoute(func(e editor, r *route) { r.owner = e.drawService().id })},
+	{"change a route's address", onRoute(func(e editor, r *route) { e.readdress(r) })},
+	{"change a route's schemes", onRoute(func(e editor, r *route) { r.entryPoints = e.drawEntryPoints() })},
+	{"change a route's syntax", onRoute(func(_ editor, r *route) { r.prefersTraefik = !r.prefersTraefik })},
+	{"add a login", onRoute(func(_ editor, r *route) { r.hasLogin = true })},
+	{"remove a login", onRoute(func(_ editor, r *route) { r.hasLogin = false })},
+	{"add an allowlist", onRoute(func(_ editor, r *route) { r.hasAllowlist = true })},
+	{"remove an allowlist", onRoute(func(_ editor, r *route) { r.hasAllowlist = false })},
+	{"change the middlewares", editor.changeMiddlewares},
+	{"move the middlewares", editor.moveMiddlewares},
 
-	{"add a port", editor.addPort, false},
-	{"remove a port", func(e editor) bool { return removeOne(e.rng, &e.ports) }, false},
-	{"move a port", onPort(func(e editor, p *port) { p.service = e.drawService().id }), false},
-	{"change a port's number", onPort(func(e editor, p *port) { e.renumber(p) }), false},
-	{"change a port's bind address", onPort(func(e editor, p *port) { p.bind = e.drawBind() }), false},
-	{"widen a loopback port", editor.widenLoopbackPort, false},
-	{"change a port's allowlist", onPort(func(e editor, p *port) { p.from = e.drawFrom() }), false},
+	{"add a port", editor.addPort},
+	{"remove a port", func(e editor) bool { return removeOne(e.rng, &e.ports) }},
+	{"move a port", onPort(func(e editor, p *port) { p.service = e.drawService().id })},
+	{"change a port's number", onPort(func(e editor, p *port) { e.renumber(p) })},
+	{"change a port's bind address", onPort(func(e editor, p *port) { p.bind = e.drawBind() })},
+	{"widen a loopback port", editor.widenLoopbackPort},
+	{"change a port's allowlist", onPort(func(e editor, p *port) { p.from = e.drawFrom() })},
 }
 
 func draw[T any](rng *rand.Rand, choices ...T) T { return choices[rng.IntN(len(choices))] }
@@ -106,12 +104,12 @@ func (e editor) fill() {
 	e.addPort()
 }
 
-// change makes edits until a number of them have altered the file's text, and returns those.
-func (e editor) change(count int) (made []edit) {
+// change makes edits until a number of them have altered the file's text, and returns their names.
+func (e editor) change(count int) (made []string) {
 	for len(made) < count {
 		before, next := e.format(e.swarm), draw(e.rng, edits...)
 		if next.apply(e) && e.format(e.swarm) != before {
-			made = append(made, next)
+			made = append(made, next.name)
 		}
 	}
 	return made

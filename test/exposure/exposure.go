@@ -1,13 +1,15 @@
-// Package exposure is the property test of a stack's public endpoints, for the simulation and for the lab. It edits a
-// Compose file at random and deploys each version. Visitors with and without a listed address, a password and a token
-// then try every address that any such file can have. What they reach is the oracle:
+// Package exposure is the property test of locks, for the simulation and for the lab. It edits a Compose file at
+// random, and deploys each version with Shoal's client or as Docker's does. In between it deploys older and failing
+// files, rolls the stack or a service back, and removes them. Visitors with and without a listed address, a password
+// and a token then try every address that any such file can have. What they reach is the oracle (locks.go):
 //
-//   - `shoal ports` lists exactly that (list.go).
-//   - If a visitor gets in where a check has kept him out, the deploy has named the place. So it has if the stranger
-//     reaches a path of a service that only others reached before. What he reaches during the deploy counts too.
-//   - A protected stack refuses such a deploy, and an operator cannot widen a bind address. A refusal changes nothing.
-//   - The same holds with `compose down` in between, or a deploy without the ports.
-//   - An edit that takes no check away and lets nobody in gets no such warning.
+//   - A request that a login, an allowlist or a bind address has turned away does not get in until its address is
+//     unlocked. That also holds while a command runs. An operator opens no bind address.
+//   - A deploy opens no other way to a closed service, and on a protected stack it lets nobody in without a refusal.
+//   - No address that was open gets a 503 from a lock, and a deploy by Shoal's client causes no 503 at all.
+//   - An unchanged file is not refused and changes nothing, also after `stack rm`. No site's lock refuses a rollback.
+//   - A refusal changes nothing, and the flags or commands that it prints get the file through.
+//   - `shoal ports` lists exactly what the requests reach (list.go).
 package exposure
 
 import (
@@ -57,22 +59,24 @@ const (
 type Swarm interface {
 	// Run runs the client, and returns all that it has printed, including its error.
 	Run(role Role, args ...string) (string, error)
+	// DeployAsDocker does what `docker stack deploy --prune` does with a file, as an admin.
+	DeployAsDocker(path string) (string, error)
 	// DescribeProgram returns the Compose keys of a service that responds to all requests on port 80.
 	DescribeProgram(image int, service string) map[string]any
 	AddressOf(Source) string
 
 	// Visit sends a request to the edge, and Connect one to a node's port. They return the full name of the service
-	// that has responded, or "".
+	// that has responded, [Unavailable], or "".
 	Visit(from Source, r *http.Request) string
 	Connect(from Source, address string, port int) string
 
 	// Await returns nil if check does so once the swarm is at rest.
 	Await(check func() error) error
-	// Tick returns a channel that receives when the stranger is to try again during a deploy.
+	// Tick returns a channel that receives when the locked requests are to be sent again during a command.
 	Tick() <-chan time.Time
 }
 
-// Tester runs seeds on one swarm, one after the other.
+// Tester runs a seed on a swarm.
 type Tester struct {
 	// Counts shows how much the seeds have tested.
 	Counts Counts
@@ -82,21 +86,28 @@ type Tester struct {
 	requests   []request
 }
 
-// Counts counts versions of the file.
+// Counts counts the steps, and what they have met.
 type Counts struct {
-	Deployed int
-	// Opened have let somebody in. The others were refused at first, or for good if they have a port around a sign-in.
-	Opened, RefusedByProtection, RefusedToOperator, RefusedBypasses int
+	Deployed, DeployedAsDocker, Repeated, Failed, RolledBack, Removed int
+	// Blocked steps have ended with a lock that responds with 503.
+	UnlockFlags, UnlockCommands, Blocked int
 }
 
 // Add adds the counts of another tester.
 func (c *Counts) Add(other Counts) {
 	c.Deployed += other.Deployed
-	c.Opened += other.Opened
-	c.RefusedByProtection += other.RefusedByProtection
-	c.RefusedToOperator += other.RefusedToOperator
-	c.RefusedBypasses += other.RefusedBypasses
+	c.DeployedAsDocker += other.DeployedAsDocker
+	c.Repeated += other.Repeated
+	c.Failed += other.Failed
+	c.RolledBack += other.RolledBack
+	c.Removed += other.Removed
+	c.UnlockFlags += other.UnlockFlags
+	c.UnlockCommands += other.UnlockCommands
+	c.Blocked += other.Blocked
 }
+
+// Unavailable is what [Swarm.Visit] returns for the status 503.
+const Unavailable = "503"
 
 var tokenPattern = regexp.MustCompile(`shoal_[\w.-]{30,}`)
 
@@ -150,40 +161,77 @@ func (t *Tester) runAsAdmin(args ...string) (string, error) {
 	return output, err
 }
 
-// Check deploys a number of versions of a seed's file, and removes the stack. Its error describes the first deploy that
-// breaks a rule.
-func (t *Tester) Check(seed uint64, versions int) error {
-	rng, detours := rand.New(rand.NewPCG(seed, 0)), rand.New(rand.NewPCG(seed, 1))
-	live := &version{}
-	for n := 1; n <= versions; n++ {
-		c := &change{Tester: t, before: live, role: Admin}
-		c.after = &version{file: live.file.clone()}
-
-		e := editor{&c.after.file, rng, t.swarm}
-		if live.exists() {
-			c.edits = e.change(1 + rng.IntN(3))
-			c.role, c.isProtected = draw(rng, Admin, Operator), rng.IntN(2) == 0
-			c.detour = draw(detours, noDetour, noDetour, viaDown, viaNoPorts)
-			c.isProtected = c.isProtected && c.detour != viaDown
-		} else {
-			e.fill()
-		}
-
-		isLive, err := c.check()
-		if err != nil {
-			return fmt.Errorf("seed %d, version %d: %w\n\n%s", seed, n, err, c)
-		}
-		if isLive {
-			live = c.after
+// Check takes a number of a seed's steps. Its error describes the first that breaks a rule. Locks outlast their stack,
+// so each seed needs a swarm of its own.
+func (t *Tester) Check(seed uint64, steps int) error {
+	w := &walk{history: &history{Tester: t, locks: locks{}, openers: results{}}, rng: rand.New(rand.NewPCG(seed, 0))}
+	for n := 1; n <= steps; n++ {
+		fmt.Fprintf(&w.log, "\n# Step %d\n", n)
+		if err := w.step(); err != nil {
+			return fmt.Errorf("seed %d, step %d: %w\n%s", seed, n, err, &w.log)
 		}
 	}
+	return nil
+}
 
-	if !live.exists() {
-		return nil
+// walk chooses the steps of a seed.
+type walk struct {
+	*history
+	rng *rand.Rand
+	// files has those that were live, oldest first.
+	files []composeFile
+	// deployer is set while the stack is exactly what that client has made of the last file.
+	deployer *client
+}
+
+func (w *walk) step() error {
+	if len(w.files) == 0 {
+		var file composeFile
+		editor{&file, w.rng, w.swarm}.fill()
+		return w.deployFile(file)
 	}
-	if _, err := t.runAsAdmin("stack", "unprotect", Stack); err != nil {
-		return err
+
+	last, deployer, role := &w.last, w.deployer, draw(w.rng, Admin, Operator)
+	service := Stack + "_" + draw(w.rng, last.services...).name
+	w.deployer = nil
+
+	switch choice := w.rng.IntN(16); {
+	case choice == 0:
+		return w.deployFile(draw(w.rng, w.files...))
+	case choice < 7 || deployer == nil:
+		return w.deployFile(w.edit(last))
+	case choice < 10 && !w.now.list.hasBlockingLock(): // such a file is not quite live
+		w.deployer = deployer
+		return w.repeat(*deployer, last, choice > 7)
+	case choice <= 10:
+		return w.remove("stack", "rm", "--detach=false", Stack)
+	case choice == 11:
+		return w.remove("service", "rm", service)
+	case choice == 12:
+		return w.rollBack(role, "service", "rollback", "--quiet", service)
+	case choice == 13:
+		file := w.edit(last)
+		file.broken = draw(w.rng, file.services...).id
+		return w.fail(&file)
 	}
-	_, err := t.runAsAdmin("stack", "rm", "--detach=false", Stack)
+	return w.rollBack(role, "stack", "rollback", "--wait", Stack)
+}
+
+func (w *walk) edit(old *composeFile) composeFile {
+	file := old.clone()
+	names := editor{&file, w.rng, w.swarm}.change(1 + w.rng.IntN(3))
+	fmt.Fprintf(&w.log, "# Edits: %s\n", strings.Join(names, ", "))
+
+	// Docker's client takes the services in any order.
+	all := file.services
+	w.rng.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return file
+}
+
+func (w *walk) deployFile(file composeFile) error {
+	c := draw(w.rng, client{role: Admin}, client{role: Operator}, client{isDocker: true})
+	isProtected := w.rng.IntN(3) == 0 && !c.isDocker && len(w.now.reached) > 0
+	c, err := w.deploy(c, &file, isProtected)
+	w.files, w.last, w.deployer = append(w.files, file), file, &c
 	return err
 }

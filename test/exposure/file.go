@@ -39,6 +39,8 @@ type composeFile struct {
 	// definer is the service that defines the middlewares for all. If there is none, each defines what it uses.
 	definer int
 	lastID  int
+	// broken is the service whose program does not start, if any.
+	broken int
 }
 
 type service struct {
@@ -85,6 +87,30 @@ func (f *composeFile) hasSignIn(s service) bool {
 	return s.wantsSignIn && slices.ContainsFunc(f.routes, isItsRoute)
 }
 
+// hasCheck reports whether a route may have a login, an allowlist or the sign-in.
+func (f *composeFile) hasCheck(r route) bool {
+	return r.hasLogin || r.hasAllowlist || f.findService(r.service).wantsSignIn || f.findService(r.owner).wantsSignIn
+}
+
+// listRoutesFor returns the routes that match a request's host and path, the longest first.
+func (f *composeFile) listRoutesFor(r request) []route {
+	isOther := func(o route) bool { return !strings.HasPrefix(r.host+r.path, o.host+o.path) }
+	all := slices.DeleteFunc(slices.Clone(f.routes), isOther)
+	slices.SortFunc(all, func(a, b route) int { return cmp.Compare(len(b.path), len(a.path)) })
+	return all
+}
+
+// closes reports whether the route that gets a request has a check.
+func (f *composeFile) closes(r request) bool {
+	all := f.listRoutesFor(r)
+	return len(all) > 0 && f.hasCheck(all[0])
+}
+
+// hasCheckAbove is like closes, but also true if that route is an exception to a shorter one's check.
+func (f *composeFile) hasCheckAbove(r request) bool {
+	return slices.ContainsFunc(f.listRoutesFor(r), f.hasCheck)
+}
+
 // format returns the text of the file, with a line for each service.
 func (f *composeFile) format(swarm Swarm) string {
 	labels := map[int]map[string]string{}
@@ -92,7 +118,7 @@ func (f *composeFile) format(swarm Swarm) string {
 		labels[s.id] = map[string]string{}
 	}
 	for i, r := range f.routes {
-		f.addRouteLabels(labels, fmt.Sprint("route", i), r, swarm)
+		f.addRouteLabels(labels, fmt.Sprint("route", r.owner, "-", i), r, swarm)
 	}
 
 	text := "services:\n"
@@ -103,6 +129,9 @@ func (f *composeFile) format(swarm Swarm) string {
 		}
 
 		keys := swarm.DescribeProgram(s.image, Stack+"_"+s.name)
+		if s.id == f.broken {
+			keys["command"] = []string{"exit", "1"}
+		}
 		if ports := f.addPortLabels(labels[s.id], s); len(ports) > 0 {
 			keys["ports"] = ports
 		}

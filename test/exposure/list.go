@@ -10,10 +10,20 @@ import (
 
 // This file reads the output of `shoal ports` as a person would, and compares it with the results of requests.
 
-// portList has the two tables of `shoal ports`.
+// portList has the tables of `shoal ports`.
 type portList struct {
 	Ports     []portRow
 	Endpoints []endpointRow
+	Locks     []struct{ Address, Class, State string }
+}
+
+func (l portList) hasBlockingLock() bool {
+	for _, lock := range l.Locks {
+		if lock.State == "blocking" {
+			return true
+		}
+	}
+	return false
 }
 
 type portRow struct {
@@ -51,8 +61,18 @@ func (t *Tester) fetchList() (list portList, err error) {
 }
 
 // checkList returns an error for the first request whose result differs from what the list leads one to expect.
+// Without a file, it leaves out the visitors whom only some versions of the middlewares admit.
 func (t *Tester) checkList(list portList, f *composeFile, res results) error {
+	hasFile := f != nil
+	if !hasFile {
+		f = &composeFile{users: users[:1], clients: []Source{Office}}
+	}
+
 	for _, r := range t.requests {
+		if !hasFile && r.port == 0 && (r.user == users[1] || r.from == Partner) {
+			continue
+		}
+
 		check := t.checkSite
 		if r.port != 0 {
 			check = t.checkPort

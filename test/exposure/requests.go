@@ -102,7 +102,7 @@ func (res results) sorted() []request {
 }
 
 // send sends requests. The connections to ports wait at the same time, since an allowlist drops their packets.
-func (t *Tester) send(requests []request) results {
+func (t *Tester) send(requests []request) (res, unavailable results) {
 	var connections sync.WaitGroup
 	reached := make([]string, len(requests))
 	for i, r := range requests {
@@ -114,13 +114,15 @@ func (t *Tester) send(requests []request) results {
 	}
 	connections.Wait()
 
-	res := results{}
+	res, unavailable = results{}, results{}
 	for i, name := range reached {
-		if name != "" {
+		if name == Unavailable {
+			unavailable[requests[i]] = name
+		} else if name != "" {
 			res[requests[i]] = name
 		}
 	}
-	return res
+	return res, unavailable
 }
 
 func (t *Tester) newHTTPRequest(r request) *http.Request {
@@ -154,6 +156,8 @@ func (res results) isKeptOut(r request) bool {
 	return res[r] == "" && res[r.by(insider)] != ""
 }
 
+func (res results) listServices() []string { return slices.Compact(slices.Sorted(maps.Values(res))) }
+
 func (res results) hasAny(matches func(request) bool) bool {
 	for r := range res {
 		if matches(r) {
@@ -162,16 +166,3 @@ func (res results) hasAny(matches func(request) bool) bool {
 	}
 	return false
 }
-
-// listHiddenPaths returns the paths of a service that a check keeps from the stranger at every host name and port. A
-// closed port beside an open route hides nothing, or the route could not get wider without a warning.
-func (res results) listHiddenPaths(service string) []string {
-	isOpen := res.hasAny(func(r request) bool { return res[r] == service && r.visitor == stranger })
-	return slices.DeleteFunc(slices.Clone(requestPaths), func(path string) bool {
-		leadsThere := func(r request) bool { return res[r] == service && r.leadsTo(path) }
-		return !res.hasAny(func(r request) bool { return leadsThere(r) && (r.port == 0 || !isOpen) }) ||
-			res.hasAny(func(r request) bool { return leadsThere(r) && r.visitor == stranger })
-	})
-}
-
-func (r request) leadsTo(path string) bool { return r.port != 0 || r.path == path }

@@ -3,17 +3,22 @@ package swarm
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/node"
@@ -23,7 +28,7 @@ import (
 const labelServiceName = "com.docker.swarm.service.name"
 
 // CheckExposure runs a seed of package exposure in a new swarm, and returns what it has tested.
-func CheckExposure(t *testing.T, client Client, seed uint64, versions int) (counts exposure.Counts) {
+func CheckExposure(t *testing.T, shoal Client, seed uint64, steps int) (counts exposure.Counts) {
 	dir, remove := makeDiskDir(t)
 	defer remove()
 
@@ -38,9 +43,9 @@ func CheckExposure(t *testing.T, client Client, seed uint64, versions int) (coun
 		})
 		defer w.close()
 
-		tester, err := exposedSwarm{w, client}.newTester()
+		tester, err := exposedSwarm{w, shoal}.newTester()
 		if err == nil {
-			err = tester.Check(seed, versions)
+			err = tester.Check(seed, steps)
 			counts = tester.Counts
 		}
 		if err != nil {
@@ -68,8 +73,8 @@ func respondWithServiceName(c container.Summary, _ uint16) http.Handler {
 
 // exposedSwarm implements [exposure.Swarm].
 type exposedSwarm struct {
-	world  *world
-	client Client
+	world *world
+	shoal Client
 }
 
 func (s exposedSwarm) newTester() (*exposure.Tester, error) {
@@ -90,18 +95,94 @@ func (s exposedSwarm) Run(role exposure.Role, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandLimit)
 	defer cancel()
 
-	dial := func() (net.Conn, error) {
-		return s.world.hosts[0].dialAPI(ctx, cluster.Grant(role), func() {
-			time.Sleep(200 * time.Millisecond) // slow polls save CPU time
-		})
-	}
-
 	output := &lockedBuilder{}
-	err := s.client(ctx, dial, output, args)
+	err := s.shoal(ctx, func() (net.Conn, error) { return s.dial(ctx, role) }, output, args)
 	if err != nil {
 		fmt.Fprintln(output, err)
 	}
 	return output.printed(), err
+}
+
+// DeployAsDocker sends the requests of Docker's client, which cannot run in a bubble: it removes the services that the
+// file lacks, and then creates or updates one after the other. Like that client, it drops the addresses of ports.
+func (s exposedSwarm) DeployAsDocker(path string) (output string, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), commandLimit)
+	defer cancel()
+	defer func() { output = fmt.Sprint(err) }()
+
+	specs, err := readAsDocker(path)
+	if err != nil {
+		return "", err
+	}
+	dial := func(context.Context, string, string) (net.Conn, error) { return s.dial(ctx, exposure.Admin) }
+	api, err := client.New(client.WithHost("unix:///simulated"), client.WithDialContext(dial))
+	if err != nil {
+		return "", err
+	}
+	defer api.Close()
+
+	for _, live := range s.world.snapshot().StackServices(exposure.Stack) {
+		if !slices.ContainsFunc(specs, func(spec swarm.ServiceSpec) bool { return spec.Name == live.Spec.Name }) {
+			if _, err := api.ServiceRemove(ctx, live.ID, client.ServiceRemoveOptions{}); err != nil {
+				return "", err
+			}
+		}
+	}
+
+	for _, spec := range specs {
+		if live, exists := s.world.snapshot().ServiceByName(spec.Name); exists {
+			_, err = api.ServiceUpdate(ctx, live.ID, client.ServiceUpdateOptions{Version: live.Version, Spec: spec})
+		} else {
+			_, err = api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+		}
+		if err != nil {
+			return "", fmt.Errorf("service %s: %w", spec.Name, err)
+		}
+	}
+	return "", nil
+}
+
+// readAsDocker returns the specs for a file of package exposure, which has a line of JSON for each service.
+func readAsDocker(path string) (specs []swarm.ServiceSpec, _ error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+
+	for line := range strings.Lines(strings.TrimPrefix(string(text), "services:\n")) {
+		var keys struct {
+			Image  string
+			Ports  []string
+			Deploy struct{ Labels map[string]string }
+		}
+		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
+		if err := json.Unmarshal([]byte(value), &keys); err != nil {
+			return nil, err
+		}
+
+		spec := swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{}}
+		spec.Name, spec.Labels = exposure.Stack+"_"+name, keys.Deploy.Labels
+		spec.Labels[cluster.LabelStack], spec.Labels["com.docker.stack.image"] = exposure.Stack, keys.Image
+		spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second / 10, Order: swarm.UpdateOrderStartFirst}
+		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{
+			Image:  keys.Image,
+			Labels: map[string]string{cluster.LabelStack: exposure.Stack},
+		}
+		for _, entry := range keys.Ports {
+			parts := strings.Split(entry, ":")
+			number, _ := strconv.Atoi(parts[len(parts)-2]) // the tester has written it
+			port := swarm.PortConfig{Protocol: "tcp", TargetPort: defaultPort, PublishedPort: uint32(number)}
+			spec.EndpointSpec.Ports = append(spec.EndpointSpec.Ports, port)
+		}
+		specs = append(specs, spec)
+	}
+	return specs, nil
+}
+
+func (s exposedSwarm) dial(ctx context.Context, role exposure.Role) (net.Conn, error) {
+	return s.world.hosts[0].dialAPI(ctx, cluster.Grant(role), func() {
+		time.Sleep(200 * time.Millisecond) // slow polls save CPU time
+	})
 }
 
 func (exposedSwarm) DescribeProgram(image int, _ string) map[string]any {
@@ -121,7 +202,11 @@ func (s exposedSwarm) AddressOf(source exposure.Source) string {
 func (s exposedSwarm) Visit(from exposure.Source, r *http.Request) string {
 	received := httptest.NewRequest(r.Method, r.URL.String(), nil)
 	received.Header, received.RemoteAddr = r.Header, net.JoinHostPort(s.AddressOf(from), "1234")
-	return s.world.sendRequest(0, received).Header().Get(headerReached)
+	response := s.world.sendRequest(0, received)
+	if response.Code == http.StatusServiceUnavailable {
+		return exposure.Unavailable
+	}
+	return response.Header().Get(headerReached)
 }
 
 // Connect reads the result from the rules that a kernel has been given. Only the lab sends packets.
@@ -134,11 +219,11 @@ func (s exposedSwarm) Connect(from exposure.Source, address string, port int) st
 		return ""
 	}
 
-	client := netip.MustParseAddr(s.AddressOf(from))
+	source := netip.MustParseAddr(s.AddressOf(from))
 	for _, p := range desired.Ingress.Ports {
 		options := cmp.Or(p.Publishing, &cluster.Publishing{})
-		isListed := slices.ContainsFunc(options.From.Subnets(), func(p netip.Prefix) bool { return p.Contains(client) })
-		isAdmitted := options.ListensOn(netip.MustParseAddr(address)) && (isListed || client.String() == h.ip)
+		isListed := slices.ContainsFunc(options.From.Subnets(), func(p netip.Prefix) bool { return p.Contains(source) })
+		isAdmitted := options.ListensOn(netip.MustParseAddr(address)) && (isListed || source.String() == h.ip)
 		if int(p.Published) == port && isAdmitted && len(p.Backends) > 0 {
 			c, _ := s.world.findContainerAt(p.Backends[0].Addr) // one that has ended has no labels
 			return c.Labels[labelServiceName]
@@ -149,7 +234,12 @@ func (s exposedSwarm) Connect(from exposure.Source, address string, port int) st
 
 func (exposedSwarm) Await(check func() error) error {
 	time.Sleep(2 * time.Second)
+	if check() == nil {
+		return nil
+	}
+
+	time.Sleep(time.Minute) // Docker's client does not wait for tasks, and a failed deploy not for its rollback
 	return check()
 }
 
-func (exposedSwarm) Tick() <-chan time.Time { return time.After(100 * time.Millisecond) }
+func (exposedSwarm) Tick() <-chan time.Time { return time.After(190 * time.Millisecond) }

@@ -45,7 +45,7 @@ var routesWithoutRow = map[string]string{
 	"it has no content, or only what the operator restrictions allow": `
 		POST …/services/{id}/run, POST …/services/{id}/rebalance, POST …/services/{id}/promote, POST …/alerts/silences,
 		POST …/stacks/{id}/sleep, POST …/stacks/{id}/wake, POST …/stacks/{id}/operations,
-		POST …/stacks/{id}/protection, POST …/stacks/{id}/maintenance, POST /networks/create`,
+		POST …/stacks/{id}/protection, POST …/stacks/{id}/maintenance, POST /networks/create, POST …/unlock`,
 	"it only removes": `
 		DELETE …/previews/{id}, DELETE /services/{id}, DELETE /secrets/{id}, DELETE /configs/{id}, DELETE /networks/{id},
 		DELETE …/alerts/silences/{id}, DELETE …/dryruns/{id}, DELETE …/commands/{id}, DELETE …/follows/{id}`,
