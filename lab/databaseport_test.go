@@ -10,7 +10,6 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"shoal.dev/shoal/lab/browser"
-	"shoal.dev/shoal/test/need"
 )
 
 // databaseFile has a web server on PostgreSQL's port. %d is the published port.
@@ -18,10 +17,8 @@ const databaseFile = `services:
   db: {image: busybox, command: "httpd -f -p 5432 -h /etc", init: true, ports: ["%d:5432"]}
 `
 
-// TestADatabasePortStaysOnLoopback deploys on a terminal, from a script and in the console, on a node that also has a
-// public address.
+// TestADatabasePortStaysOnLoopback deploys from a script and in the console, on a node with a public address.
 func TestADatabasePortStaysOnLoopback(t *testing.T) {
-	need.Programs(t, "script")
 	lt := laptop{newTestLab(t, 1)}
 	lt.runOn(1, "ip link add public type bridge && ip addr add 203.0.113.7/32 dev public && ip link set public up")
 	lt.shoal(1, "swarm", "init", "--advertise-addr", lt.Host(1).Addr)
@@ -40,9 +37,9 @@ func TestADatabasePortStaysOnLoopback(t *testing.T) {
 
 	const warning = "PostgreSQL's port 5432 to anyone"
 	flatten := func(out string) string { return strings.Join(strings.Fields(out), " ") }
-	lt.run(deploy("open", 5433))
+	lt.run(deploy("open", 5433) + " --unlock 5433")
 	lt.run("curl -sf " + lt.Host(1).Addr + ":5433/passwd")
-	lt.waitFor(time.Minute, "status warns of the port that a script has opened", func(context.Context) error {
+	lt.waitFor(time.Minute, "status warns of the port that was opened", func(context.Context) error {
 		out, err := lt.tryShoal(1, "status", "open")
 		if !strings.Contains(flatten(out), warning) {
 			return fmt.Errorf("it prints %s (%v)", out, err)
@@ -50,8 +47,7 @@ func TestADatabasePortStaysOnLoopback(t *testing.T) {
 		return nil
 	})
 
-	out := lt.run(`echo | script -qec "`+deploy("shop", 5432)+`" /dev/null`, "instead of only on 127.0.0.1? [y/N]")
-	if strings.Contains(flatten(out), warning) {
+	if out := lt.run(deploy("shop", 5432), "only on 127.0.0.1"); strings.Contains(flatten(out), warning) {
 		t.Error("the deploy warns of a port that it has closed")
 	}
 	lt.run(deploy("shop", 5432), "Nothing has changed")
@@ -59,15 +55,12 @@ func TestADatabasePortStaysOnLoopback(t *testing.T) {
 
 	// Neither a rename nor a removal opens that port, or one that was closed by hand.
 	renamed := deploy("shop", 5432) + " --prune"
-	lt.run("sed -i s/db:/pg:/ shop.yaml && "+renamed, "keeps port 5432")
+	lt.run("sed -i s/db:/pg:/ shop.yaml && "+renamed, "keeps its bind address")
 	wantOnlyLoopback(5432)
 	lt.shoal(1, "service", "update", "--label-add", "shoal.publish.address=127.0.0.1", "--detach", "open_db")
-	out = lt.shoal(1, "stack", "rm", "--wait", "shop", "open")
-	if !strings.Contains(out, "5432 (the port is only for 127.0.0.1)") || !strings.Contains(out, "db/ports") {
-		t.Errorf("got\n%s\nwant both restrictions", out)
-	}
-	lt.run(renamed, "keeps port 5432")
-	lt.run(deploy("open", 5433), "keeps what was closed by hand")
+	lt.shoal(1, "stack", "rm", "--wait", "shop", "open")
+	lt.run(renamed, "keeps its bind address")
+	lt.run(deploy("open", 5433))
 	wantOnlyLoopback(5432)
 	wantOnlyLoopback(5433)
 
@@ -81,8 +74,73 @@ func TestADatabasePortStaysOnLoopback(t *testing.T) {
 	s.Fill("Name of the stack", "blog")
 	s.Fill("compose.yaml", fmt.Sprintf(databaseFile, 5434))
 	s.Press("Show changes")
-	s.See("Publish port 5434 only on 127.0.0.1")
+	s.See("port 5434/tcp only on 127.0.0.1")
 	s.Press("Deploy this change")
 	s.See("blog_db up 1/1")
 	wantOnlyLoopback(5434)
+	s.See("5434/tcp blog_db bind address in force Requires an admin")
+}
+
+// siteFile has a site with more labels, and a program that a variable replaces.
+const siteFile = `services:
+  web:
+    image: busybox
+    command: httpd -f -h /etc
+    init: true
+    environment: {VERSION: "%d"}
+    deploy: {update_config: {monitor: 100ms}, labels: {shoal.http: "tools.example.test=80"%s}}
+`
+
+// TestTheConsoleKeepsALock takes a site's sign-in away in each way that an operator has in the console.
+func TestTheConsoleKeepsALock(t *testing.T) {
+	const signIn = ", shoal.http.sign-in: 'true'"
+	tl := newTestLab(t, 1)
+	tl.createSwarm(1, 1)
+	tl.enableEdge(1)
+	tl.shoal(1, "console", "serve", "--self-signed")
+
+	deploy := func(version int, labels string) {
+		tl.shoal(1, "deploy", "-p", "tools", "-f", tl.writeTempFile(fmt.Sprintf(siteFile, version, labels)))
+	}
+	wantAccess := func(access string) {
+		t.Helper()
+		if got := strings.Join(strings.Fields(tl.shoal(1, "ports")), " "); !strings.Contains(got, "tools_web "+access) {
+			t.Fatalf("got %s, want a site for %s", got, access)
+		}
+	}
+	deploy(1, "")
+	deploy(2, signIn)
+
+	rules := "MAP " + tl.Host(1).Addr + " " + tl.forwardFromLoopback(tl.listenerAddress(1)) + ", MAP * ~NOTFOUND"
+	s := &gitStory{pl: previewLab{followLab: followLab{testLab: tl}}}
+	s.chromium = browser.Start(t, chromedp.Flag("host-resolver-rules", rules), chromedp.IgnoreCertErrors)
+	s.signIn("kim", "operator:tools")
+	const noDialog = `!document.querySelector("dialog")`
+
+	s.See("tools_web up 1/1")
+	s.Visit("#/service/tools_web")
+	s.Press("Roll back tools_web")
+	s.SeeIn("dialog", "keeps its later protected routes")
+	s.Screenshot("/tmp/proof-shots/rollback.png", 900) //SHOT
+	s.Press("Roll back")
+	s.Until(noDialog)
+	wantAccess("sign-in")
+
+	s.Visit("#/stack/tools")
+	s.Press("Unlock tools.example.test", "Unlock")
+	s.See("unlocked for the next change")
+	s.Screenshot("/tmp/proof-shots/unlocked.png", 900) //SHOT
+	s.Press("Undo unlock of tools.example.test", "Undo unlock")
+	s.See("tools_web login in force")
+
+	s.Press("Edit")
+	s.Fill("compose.yaml", fmt.Sprintf(siteFile, 3, ""))
+	s.Press("Show changes")
+	s.See("without its login")
+	s.Screenshot("/tmp/proof-shots/edit.png", 1100) //SHOT
+	s.Until(`document.querySelector(".review .end button").ariaDisabled === "true"`)
+	s.Press("Unlock tools.example.test", "Deploy this change")
+	s.See("Deploys")
+	s.SeeNo("Locked address")
+	wantAccess("anyone")
 }

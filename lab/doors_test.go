@@ -41,9 +41,10 @@ func keepSiteClosed(s shopLab) {
 	}
 
 	moved := deploy(service("app", "", "") + service("front", route, ""))
-	s.wantRefusal(1, []string{"anybody could visit tools.example.test without signing in"}, moved...)
+	s.wantRefusal(1, []string{"tools_front would serve tools.example.test without its login"}, moved...)
 	for _, address := range []string{"203.0.113.7", s.Host(1).Addr} {
-		s.wantRefusal(1, []string{"8080 without"}, deploy(boundTo(address), "--allow", "restrictions")...)
+		rebound := deploy(boundTo(address), "--allow", "restrictions")
+		s.wantRefusal(1, []string{"8080/tcp without its bind address"}, rebound...)
 	}
 	s.waitForPlainStatus("tools.example.test", toSignIn)
 

@@ -310,7 +310,8 @@ var (
 	// Those last words are printed once, and that may be during the progress.
 	lastWordsInProgress = regexp.MustCompile(`non-zero exit.*\n +\| +\S`)
 	// A refused loss is explained by what the stack would lose.
-	lossInMessage = regexp.MustCompile(`would no longer serve \S|stays in volume \S|could reach \S+ on port|loses the value`)
+	lossInMessage = regexp.MustCompile(
+		`would no longer serve \S|stays in volume \S|(reach|serve) \S+ (at|without)|loses the value`)
 )
 
 // checkMessage checks that a failure names the service, or the line of a refused file, and the cause.
