@@ -18,7 +18,7 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
+	docker "github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/node"
@@ -115,7 +115,7 @@ func (s exposedSwarm) DeployAsDocker(path string) (output string, err error) {
 		return "", err
 	}
 	dial := func(context.Context, string, string) (net.Conn, error) { return s.dial(ctx, exposure.Admin) }
-	api, err := client.New(client.WithHost("unix:///simulated"), client.WithDialContext(dial))
+	api, err := docker.New(docker.WithHost("unix:///simulated"), docker.WithDialContext(dial))
 	if err != nil {
 		return "", err
 	}
@@ -123,7 +123,7 @@ func (s exposedSwarm) DeployAsDocker(path string) (output string, err error) {
 
 	for _, live := range s.world.snapshot().StackServices(exposure.Stack) {
 		if !slices.ContainsFunc(specs, func(spec swarm.ServiceSpec) bool { return spec.Name == live.Spec.Name }) {
-			if _, err := api.ServiceRemove(ctx, live.ID, client.ServiceRemoveOptions{}); err != nil {
+			if _, err := api.ServiceRemove(ctx, live.ID, docker.ServiceRemoveOptions{}); err != nil {
 				return "", err
 			}
 		}
@@ -131,9 +131,9 @@ func (s exposedSwarm) DeployAsDocker(path string) (output string, err error) {
 
 	for _, spec := range specs {
 		if live, exists := s.world.snapshot().ServiceByName(spec.Name); exists {
-			_, err = api.ServiceUpdate(ctx, live.ID, client.ServiceUpdateOptions{Version: live.Version, Spec: spec})
+			_, err = api.ServiceUpdate(ctx, live.ID, docker.ServiceUpdateOptions{Version: live.Version, Spec: spec})
 		} else {
-			_, err = api.ServiceCreate(ctx, client.ServiceCreateOptions{Spec: spec})
+			_, err = api.ServiceCreate(ctx, docker.ServiceCreateOptions{Spec: spec})
 		}
 		if err != nil {
 			return "", fmt.Errorf("service %s: %w", spec.Name, err)
