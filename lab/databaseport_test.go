@@ -121,7 +121,6 @@ func TestTheConsoleKeepsALock(t *testing.T) {
 	s.Visit("#/service/tools_web")
 	s.Press("Roll back tools_web")
 	s.SeeIn("dialog", "keeps its later protected routes")
-	s.Screenshot("/tmp/proof-shots/rollback.png", 900) //SHOT
 	s.Press("Roll back")
 	s.Until(noDialog)
 	wantAccess("sign-in")
@@ -129,15 +128,13 @@ func TestTheConsoleKeepsALock(t *testing.T) {
 	s.Visit("#/stack/tools")
 	s.Press("Unlock tools.example.test", "Unlock")
 	s.See("unlocked for the next change")
-	s.Screenshot("/tmp/proof-shots/unlocked.png", 900) //SHOT
 	s.Press("Undo unlock of tools.example.test", "Undo unlock")
 	s.See("tools_web login in force")
 
 	s.Press("Edit")
-	s.Fill("compose.yaml", fmt.Sprintf(siteFile, 3, ""))
+	s.Fill("file", fmt.Sprintf(siteFile, 3, ""))
 	s.Press("Show changes")
 	s.See("without its login")
-	s.Screenshot("/tmp/proof-shots/edit.png", 1100) //SHOT
 	s.Until(`document.querySelector(".review .end button").ariaDisabled === "true"`)
 	s.Press("Unlock tools.example.test", "Deploy this change")
 	s.See("Deploys")
