@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 
 	"shoal.dev/shoal/internal/api/child"
@@ -22,6 +23,9 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	var details subprocess.Head
 	edit.Stack = c.target.name
 	edit.Allow, edit.ListsLosses = c.input.Allow, c.isDryRun
+	if c.isDryRun { // an unlock would take its finding away, and the confirmed preview would look outdated
+		edit.Allow = slices.DeleteFunc(slices.Clone(edit.Allow), shoalapi.IsUnlock)
+	}
 
 	program := child.Program{Path: c.server.cfg.Client, Dir: cmp.Or(c.server.cfg.TempDir, os.TempDir())}
 	err := program.Run(ctx, child.Call{
@@ -38,7 +42,12 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 	switch {
 	case last.Applied:
 		c.warnings = append(c.warnings, last.Warnings...)
-		c.findings = append(c.findings, last.Findings...)
+		for _, f := range last.Findings {
+			if shoalapi.IsUnlock(f.Remedy.Allow) && slices.Contains(c.input.Allow, f.Remedy.Allow) {
+				f.Severity = shoalapi.SeverityWarning
+			}
+			c.findings = append(c.findings, f)
+		}
 		c.removal = last.Removal
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
