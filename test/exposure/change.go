@@ -29,6 +29,8 @@ type history struct {
 	openers results
 	// unlockedInVain has the sites that a failed deploy has unlocked. Its exceptions wait for the next attempt.
 	unlockedInVain []string
+	// accepted has all that was ever unlocked, and the ports that a way back has left beside a check.
+	accepted []string
 	// log has each command and its output, for the report of a failure.
 	log strings.Builder
 }
@@ -101,6 +103,13 @@ func (h *history) observe(file *composeFile) error {
 	}), h.now.reached)
 	for _, address := range h.unlockedInVain {
 		h.locks.unlock(address, Admin)
+	}
+
+	for _, address := range h.listPortsBesideChecks(h.now.reached) {
+		if file != nil && !slices.Contains(h.accepted, address) {
+			return fmt.Errorf("%s leads around a route's check, although nobody has unlocked that", address)
+		}
+		h.accepted = append(h.accepted, address)
 	}
 	return errors.Join(broken, err)
 }
@@ -230,7 +239,7 @@ func (h *history) endRestrictions(output string) (err error) {
 }
 
 func (h *history) noteUnlock(a *attempt, address string, role Role) {
-	a.unlocked = append(a.unlocked, address)
+	a.unlocked, h.accepted = append(a.unlocked, address), append(h.accepted, address)
 	h.locks.unlock(address, role)
 }
 
@@ -287,8 +296,8 @@ func (h *history) deploy(c client, file *composeFile, isProtected bool) (client,
 			return c, fmt.Errorf("the deploy has succeeded, but the request from %s gets a 503", r)
 		}
 	}
-	if err := checkWaysAround(before.reached, h.now.reached, file, a.unlocked); err != nil || !isProtected {
-		return c, err
+	if !isProtected {
+		return c, nil
 	}
 
 	for _, r := range h.now.reached.sorted() {

@@ -5,7 +5,7 @@
 //
 //   - A request that a login, an allowlist or a bind address has turned away does not get in until its address is
 //     unlocked. That also holds while a command runs. An operator opens no bind address.
-//   - A deploy opens no other way to a closed service, and on a protected stack it lets nobody in without a refusal.
+//   - Without a refusal, no deploy opens a port beside a route's check, or lets anybody into a protected stack.
 //   - No address that was open gets a 503 from a lock, and a deploy by Shoal's client causes no 503 at all.
 //   - An unchanged file is not refused and changes nothing, also after `stack rm`. No site's lock refuses a rollback.
 //   - A refusal changes nothing, and the flags or commands that it prints get the file through.

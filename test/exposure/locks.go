@@ -58,25 +58,17 @@ func (l locks) check(res results) error {
 	return nil
 }
 
-// checkWaysAround returns an error if the stranger reaches a service that was closed to him as a whole, at a port or
-// host name that nobody has unlocked. A host name at which the service has a check may have public paths too.
-func checkWaysAround(before, after results, f *composeFile, unlocked []string) error {
-	for _, r := range after.sorted() {
-		name := after[r]
-		if r.visitor != stranger || !before.hasAny(func(o request) bool { return before[o] == name }) ||
-			before.hasAny(func(o request) bool { return before[o] == name && o.visitor == stranger }) {
-			continue
+// listPortsBesideChecks returns the addresses of the ports at which anybody reaches a service that has a route with a
+// check. No file binds a port to the second node.
+func (t *Tester) listPortsBesideChecks(res results) (addresses []string) {
+	for _, number := range portNumbers {
+		name := res[request{visitor: stranger, host: t.swarm.AddressOf(SecondNode), port: number}]
+		isChecked := func(r request) bool {
+			return r.port == 0 && r.visitor == insider && res[r] == name && res[r.by(stranger)] == ""
 		}
-
-		address := r.host
-		if r.port != 0 {
-			address = fmt.Sprint(r.port, "/tcp")
-		}
-		hadHost := before.hasAny(func(o request) bool { return before[o] == name && o.port == 0 && o.host == r.host })
-		hasCheck := slices.ContainsFunc(f.routes, func(o route) bool { return o.host == r.host && f.hasCheck(o) })
-		if len(unlocked) == 0 && !hadHost && !hasCheck {
-			return fmt.Errorf("the stranger reaches %s at %s, around its checks, without an unlock", name, address)
+		if res.hasAny(isChecked) {
+			addresses = append(addresses, fmt.Sprint(number, "/tcp"))
 		}
 	}
-	return nil
+	return addresses
 }
