@@ -251,9 +251,9 @@ func listRouteWarnings(view visible.View, snap *store.Snapshot, s *cluster.Servi
 
 	for _, e := range table {
 		switch {
-		case e.Service != s.Spec.Name:
+		case e.Service != s.Spec.Name, e.IsClosed: // the check of the locks names those
 		case e.Problem != "":
-			warnings = append(warnings, fmt.Sprintf("route %q: %s", e.WrittenRule(), describeProblem(view, snap, e)))
+			warnings = append(warnings, fmt.Sprintf("route %q: %s", e.Route.Rule, describeProblem(view, snap, e)))
 		case !trustsProxies && slices.ContainsFunc(e.Route.Middlewares, needsTrustedProxy):
 			warnings = append(warnings, fmt.Sprintf("route %q refuses everyone: its ipstrategy reads X-Forwarded-For, "+
 				"which needs 'shoal edge enable --trusted-proxy'", e.Route.Rule))
@@ -263,5 +263,5 @@ func listRouteWarnings(view visible.View, snap *store.Snapshot, s *cluster.Servi
 		}
 	}
 
-	return slices.Compact(warnings) // a closed route may have an entry for each scheme
+	return slices.Compact(warnings)
 }

@@ -185,7 +185,9 @@ func (j *judgement) judgeLock(lock *knownLock, now heldLock, isLive bool) {
 			}
 			j.add(o, Unlocked)
 		case slices.ContainsFunc(lock.blocked, w.isWithin) && !(j.IsFromFiles && lock.holder == j.Holder):
-			// That is not this change's doing.
+			if j.changes(w.Service) { // it is not this change's doing, but its user should know
+				j.add(o, Blocked)
+			}
 		case w.canBeBlocked() && (j.IsRemoval || j.GoesBack || j.waitsForCheck(known, w)):
 			lock.mustStore = true // the edge obeys only stored locks
 			j.add(o, Blocked)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -105,14 +104,6 @@ func (s *submission) judgeLocks(ctx context.Context, before, after *store.Snapsh
 
 	c.Services = slices.Sorted(maps.Keys(specs))
 	verdict := exposure.Judge(c)
-
-	// The rehearsal has met the locks as they were, and has advised to unlock what this deploy opens.
-	for _, address := range verdict.Used {
-		s.out.Findings = slices.DeleteFunc(s.out.Findings, func(f shoalapi.PlanFinding) bool {
-			return strings.HasSuffix(f.Text, shoalapi.FormatUnlockCommand(s.stack, address))
-		})
-	}
-
 	if len(verdict.NewlyOpen) > 0 {
 		s.report(check.OpenAddress, "open to everybody from now on: %s",
 			text.ListSome(verdict.NewlyOpen, maxAddressesShown))

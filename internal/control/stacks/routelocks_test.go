@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/edge/routes"
 )
 
@@ -86,10 +87,10 @@ func TestAnOperatorUnlocksWhatHisRemovalHasBlocked(t *testing.T) {
 		" .routers.g.tls=true .routers.g.middlewares=gate"+narrowGate), "")
 	w.want(w.Control.RemoveService(w.anna, "shop_admin"), "")
 
-	web, _ := w.Replica().ServiceByName("shop_web")
 	const command = "shoal unlock --stack shop shop.test/admin"
-	if got := fmt.Sprint(control.EdgeWarnings(w.anna, w.Replica(), web)); !strings.Contains(got, command) {
-		t.Errorf("got the warnings %s, want %q", got, command)
+	blocked := control.DescribeBlockedRoutes(visible.To(w.anna), w.Replica(), "shop")
+	if got := fmt.Sprint(blocked); !strings.Contains(got, command) {
+		t.Errorf("got the blocked routes %s, want %q", got, command)
 	}
 
 	request := shoalapi.UnlockRequest{Stack: "shop", Addresses: []string{"https://Shop.test/admin/"}}
