@@ -36,19 +36,6 @@ func sameEgress(a, b map[string]string) bool {
 	return egressA.String() == egressB.String()
 }
 
-// widensEgress is the [Restriction.Widens] of [LabelEgress].
-func widensEgress(before, after string) bool {
-	parse := func(value string) *reach.Egress {
-		if value == "" {
-			return nil
-		}
-
-		egress, _ := reach.ParseEgress(value) // validated with the spec
-		return egress
-	}
-	return !parse(before).Covers(parse(after))
-}
-
 func validateEgress(s *swarm.ServiceSpec) error {
 	egress, err := EgressOf(s.Labels)
 	if err == nil && egress != nil && UsesNetwork(&s.TaskTemplate, HostNetwork) {

@@ -42,17 +42,6 @@ const (
 // Has reports whether p and other have a part in common.
 func (p ExposurePart) Has(other ExposurePart) bool { return p&other != 0 }
 
-// Restriction describes a label whose value alone says how much it closes. Every way back keeps such a label, and
-// every check for losses knows it, by its row in [LabelTable].
-type Restriction struct {
-	// Widens reports whether the value after admits more than the value before. A label that is not set is "".
-	Widens func(before, after string) bool
-	// Risk says what a wider value allows, with %s for the service's name.
-	Risk string
-	// Keep is the label, or the label and value, that a user must keep to avoid that.
-	Keep string
-}
-
 // exposureLabels holds the rows of [LabelTable] that belong to a part.
 var exposureLabels = listExposureLabels()
 
@@ -96,7 +85,7 @@ func (l *LabelInfo) names(label string) bool {
 }
 
 // Exposure is who can reach a service, and what the service can reach: its published ports, and the labels that have
-// an [ExposurePart]. Package losses judges whether one exposure is wider than another.
+// an [ExposurePart]. Package exposure judges whether one exposure is wider than another.
 type Exposure struct {
 	endpoint *swarm.EndpointSpec
 	labels   map[string]string
@@ -177,7 +166,7 @@ func (c *ServiceChange) ExposureWasChanged(current *swarm.ServiceSpec) bool {
 	return c.AccessDigest != "" && c.AccessDigest != ExposureOf(current).Digest()
 }
 
-// stopsOptingOut is the [Restriction.Widens] of a label that closes something with the value false.
+// stopsOptingOut is the [LabelInfo.Widens] of a label that closes something with the value false.
 func stopsOptingOut(before, after string) bool {
 	optsOut := func(value string) bool {
 		isOn, err := strconv.ParseBool(value)

@@ -140,8 +140,8 @@ func (l *LabelInfo) closesMore(value, inForce string) bool {
 		return true
 	case l.Part.Has(PartRouteSwitches):
 		return stopsOptingOut(value, inForce)
-	case l.Restriction != nil:
-		return l.Restriction.Widens(cmp.Or(value, "true"), inForce)
+	case l.Widens != nil:
+		return l.Widens(cmp.Or(value, "true"), inForce)
 	}
 	return false
 }

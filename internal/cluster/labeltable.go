@@ -17,8 +17,9 @@ type LabelInfo struct {
 	Summary string
 	// Part is set for a service's label that says who can reach the service, or what it can reach.
 	Part ExposurePart
-	// Restriction is set as well, unless the label can be judged only together with the ports or the other routes.
-	Restriction *Restriction
+	// Widens reports whether the value after admits more than the value before, where "" is a label that is not set. It
+	// is nil unless the value alone says that.
+	Widens func(before, after string) bool
 }
 
 // LabelPortPlaceholder stands for the port or range at the end of a label's name.

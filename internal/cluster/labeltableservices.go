@@ -27,35 +27,23 @@ var trafficLabels = []LabelInfo{
 		Default: "`false`",
 		Summary: "Puts [the team's sign-in](../guides/edge.md#put-your-teams-sign-in-before-a-site) before all routes to " +
 			"the service",
-		Part: PartRoutes,
-		Restriction: &Restriction{
-			Widens: endsSignIn,
-			Risk:   "anybody could visit %s without signing in",
-			Keep:   LabelSignIn + "=true",
-		},
+		Part:   PartRoutes,
+		Widens: endsSignIn,
 	},
 	{
 		Name:    "shoal.http.sign-in.open",
 		Values:  "List of paths",
 		Summary: "These paths, and all below them, [need no sign-in](edge.md#the-teams-sign-in)",
 		Part:    PartRoutes,
-		Restriction: &Restriction{
-			Widens: opensMorePaths,
-			Risk:   "anybody could visit more paths of %s without signing in",
-			Keep:   LabelSignInOpen + " as it is",
-		},
+		Widens:  opensMorePaths,
 	},
 	{
 		Name:   "shoal.http.sign-in.origins",
 		Values: "List of origins, such as `https://app.example.org`",
 		Summary: "Pages of these origins may [send forms and open WebSockets](edge.md#the-teams-sign-in) behind the " +
 			"sign-in",
-		Part: PartRoutes,
-		Restriction: &Restriction{
-			Widens: admitsMoreOrigins,
-			Risk:   "the pages of more sites could act for the visitors of %s",
-			Keep:   LabelSignInOrigins + " as it is",
-		},
+		Part:   PartRoutes,
+		Widens: admitsMoreOrigins,
 	},
 	{
 		Name:    "shoal.edge",
@@ -106,11 +94,6 @@ var trafficLabels = []LabelInfo{
 		Default: "`any`",
 		Summary: "Limits the tasks' [outbound access](../guides/ports.md#restrict-outbound-connections)",
 		Part:    PartEgress,
-		Restriction: &Restriction{
-			Widens: widensEgress,
-			Risk:   "%s could connect to more than the deployed egress list allows",
-			Keep:   LabelEgress,
-		},
 	},
 	{
 		Name:    "shoal.publish.masquerade",
@@ -133,12 +116,8 @@ var trafficLabels = []LabelInfo{
 		Default: "Ports whose number you chose",
 		Summary: "Puts all or none of the ports on an [external load " +
 			"balancer](../guides/load-balancing.md#use-an-external-load-balancer)",
-		Part: PartPortLimits,
-		Restriction: &Restriction{
-			Widens: stopsOptingOut,
-			Risk:   "the cloud's load balancer could forward to the ports of %s",
-			Keep:   LabelBalancer + "=false",
-		},
+		Part:   PartPortLimits,
+		Widens: stopsOptingOut,
 	},
 }
 

@@ -23,7 +23,7 @@ func isSignInOn(value string) bool {
 	return isOn || (err != nil && value != "")
 }
 
-// endsSignIn is the [Restriction.Widens] of [LabelSignIn].
+// endsSignIn is the [LabelInfo.Widens] of [LabelSignIn].
 func endsSignIn(before, after string) bool { return isSignInOn(before) && !isSignInOn(after) }
 
 // validateSignIn refuses [LabelSignIn] where no edge would apply it. Package doors refuses a port around it.

@@ -32,14 +32,14 @@ func RemoveSignIn(serviceLabels map[string]string) {
 	}
 }
 
-// opensMorePaths is the [Restriction.Widens] of [LabelSignInOpen].
+// opensMorePaths is the [LabelInfo.Widens] of [LabelSignInOpen].
 func opensMorePaths(before, after string) bool {
 	had, _ := httproute.ParseOpenPaths(before) // an invalid list opens nothing
 	has, _ := httproute.ParseOpenPaths(after)
 	return !had.Includes(has)
 }
 
-// admitsMoreOrigins is the [Restriction.Widens] of [LabelSignInOrigins].
+// admitsMoreOrigins is the [LabelInfo.Widens] of [LabelSignInOrigins].
 func admitsMoreOrigins(before, after string) bool {
 	had, _ := httproute.ParseOrigins(before) // an invalid list admits nothing
 	has, _ := httproute.ParseOrigins(after)

@@ -110,25 +110,6 @@ func Order(r *cluster.Rollout, all Specs) {
 	}
 }
 
-// MayLag reports whether an ordered rollout may give one service its routes a while after another one has got its own.
-func MayLag(r *cluster.Rollout, all Specs, c, other *cluster.ServiceChange) bool {
-	needed := all.WithDependencies(other.Name)
-	switch {
-	case !r.IsStaged, slices.Contains(needed, c.Name):
-		return false
-	case c.HasSteps, c.HasCanaries: // only the last stage waits for both
-		return other.Stage != cluster.StageServices
-	case isAfter(c.Stage, other.Stage):
-		return true
-	}
-
-	return slices.ContainsFunc(r.Changes, func(d *cluster.ServiceChange) bool {
-		areBothNew := c.ID == "" && d.ID == "" // such services are created one right after the other
-		delaysBoth := d != other && slices.Contains(needed, d.Name)
-		return slices.Contains(c.After, d.Name) && !areBothNew && !delaysBoth
-	})
-}
-
 // isStep reports whether later stages wait for the change to succeed.
 func isStep(c *cluster.ServiceChange) bool { return c.HasSteps || c.IsAwaited }
 
