@@ -81,6 +81,7 @@ func (h *history) mustRun(role Role, args ...string) error {
 // file is nil unless the services are exactly that file's.
 func (h *history) observe(file *composeFile) error {
 	var broken error
+	known := h.now.reached.listServices()
 	err := h.swarm.Await(func() (err error) {
 		h.now.list, err = h.fetchList()
 		if err != nil {
@@ -99,14 +100,16 @@ func (h *history) observe(file *composeFile) error {
 	maps.Copy(h.openers, h.now.reached)
 	running := h.now.reached.listServices()
 	h.locks.learn(slices.DeleteFunc(slices.Clone(h.requests), func(r request) bool {
-		return r.port == 0 && h.openers[r] != "" && !slices.Contains(running, h.openers[r])
+		hasLostOpener := h.openers[r] != "" && !slices.Contains(running, h.openers[r])
+		return r.port == 0 && (hasLostOpener || h.now.list.lacksHTTPS(r))
 	}), h.now.reached)
 	for _, address := range h.unlockedInVain {
 		h.locks.unlock(address, Admin)
 	}
 
-	for _, address := range h.listPortsBesideChecks(h.now.reached) {
-		if file != nil && !slices.Contains(h.accepted, address) {
+	for address, service := range h.listPortsBesideChecks(h.now.reached) {
+		mayBeRenamed := len(h.last.services) > 0 && !slices.Contains(known, service) // its new address is not judged
+		if file != nil && !mayBeRenamed && !slices.Contains(h.accepted, address) {
 			return fmt.Errorf("%s leads around a route's check, although nobody has unlocked that", address)
 		}
 		h.accepted = append(h.accepted, address)
@@ -301,7 +304,8 @@ func (h *history) deploy(c client, file *composeFile, isProtected bool) (client,
 	}
 
 	for _, r := range h.now.reached.sorted() {
-		if a.refusals == 0 && before.reached.isKeptOut(r) {
+		isNew := !slices.Contains(before.reached.listServices(), h.now.reached[r]) // it may return as an exception
+		if a.refusals == 0 && !isNew && before.reached.isKeptOut(r) {
 			return c, fmt.Errorf("the request from %s was kept out and gets in, but the protection has not refused that", r)
 		}
 	}

@@ -17,6 +17,13 @@ type portList struct {
 	Locks     []struct{ Address, Class, State string }
 }
 
+// lacksHTTPS reports whether a request may meet a sign-in over HTTP. That admits nobody, so it shows no other check.
+func (l portList) lacksHTTPS(r request) bool {
+	return r.scheme == "http" && slices.ContainsFunc(l.Endpoints, func(row endpointRow) bool {
+		return strings.HasPrefix("http://"+r.host+r.path, row.Address) && slices.Contains(row.Access, "sign-in")
+	})
+}
+
 func (l portList) hasBlockingLock() bool {
 	for _, lock := range l.Locks {
 		if lock.State == "blocking" {

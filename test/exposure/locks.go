@@ -58,17 +58,18 @@ func (l locks) check(res results) error {
 	return nil
 }
 
-// listPortsBesideChecks returns the addresses of the ports at which anybody reaches a service that has a route with a
-// check. No file binds a port to the second node.
-func (t *Tester) listPortsBesideChecks(res results) (addresses []string) {
+// listPortsBesideChecks returns, by address, the services that anybody reaches at a port although a route of theirs
+// has a check. No file binds a port to the second node.
+func (t *Tester) listPortsBesideChecks(res results) map[string]string {
+	services := map[string]string{}
 	for _, number := range portNumbers {
 		name := res[request{visitor: stranger, host: t.swarm.AddressOf(SecondNode), port: number}]
 		isChecked := func(r request) bool {
 			return r.port == 0 && r.visitor == insider && res[r] == name && res[r.by(stranger)] == ""
 		}
 		if res.hasAny(isChecked) {
-			addresses = append(addresses, fmt.Sprint(number, "/tcp"))
+			services[fmt.Sprint(number, "/tcp")] = name
 		}
 	}
-	return addresses
+	return services
 }
