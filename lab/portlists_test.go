@@ -68,6 +68,7 @@ func TestPortLists(t *testing.T) {
 	tl.check(tl.Start(t.Context(), 1))
 	tl.waitLeader(1, time.Minute)
 
+	tl.shoal(1, "unlock", "8080", "8081")
 	setLists("any")
 	tl.waitPorts(lab.RegistryNamespace, true, slices.Concat(ports, ports6)...)
 	if got := tl.waitRunning(1, "web", 1, time.Minute)[0].ID; got != task {
