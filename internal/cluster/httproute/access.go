@@ -59,7 +59,9 @@ func (r *Route) Protects(broad *Route) bool {
 
 	// The sign-in counts by itself, or adding it to both routes would void the other checks of r.
 	isStricter := (r.IsRestricted() && !broad.IsRestricted()) || (r.Access.SignIn && !broad.Access.SignIn)
-	return isStricter && r.Rule != broad.Rule && slices.ContainsFunc(r.Upstream.Services, shared)
+
+	// A route that responds with 503 has lost its checks, but serves nobody.
+	return isStricter && !broad.IsBlocked() && r.Rule != broad.Rule && slices.ContainsFunc(r.Upstream.Services, shared)
 }
 
 // IsRestricted reports whether the route is blocked, or has a middleware that keeps somebody out.
