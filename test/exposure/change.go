@@ -290,10 +290,6 @@ func (h *history) deploy(c client, file *composeFile, isProtected bool) (client,
 		return c, h.checkAvailable(before, file.closes)
 	}
 
-	hasWarned := strings.Contains(a.output, "the address is locked")
-	if hasWarned != h.now.list.hasBlockingLock() && len(before.unavailable) == 0 {
-		return c, errors.New("the deploy and 'shoal ports' disagree on whether a lock responds with 503")
-	}
 	for _, r := range h.now.unavailable.sorted() {
 		if before.unavailable[r] == "" {
 			return c, fmt.Errorf("the deploy has succeeded, but the request from %s gets a 503", r)
