@@ -111,7 +111,8 @@ var limits = []limit{
 		"internal/network/fake", "internal/node", "internal/node/config", "test/sim",
 		"internal/agent", "internal/network/sockets",
 		"internal/control/privilege", "internal/control/roles", "internal/network", "test/need", "test/exposure",
-		"internal/api/child", "internal/volume/homes", "internal/volume/restic", "internal/edge/proxy"}},
+		"internal/api/child", "internal/volume/homes", "internal/volume/restic", "internal/edge/proxy",
+		"internal/control/exposure"}},
 
 	// shoald re-executes itself to mount network volumes, and to serve DNS.
 	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume",

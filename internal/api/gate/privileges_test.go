@@ -88,7 +88,8 @@ var pathsWithoutEntry = strings.Fields(`
 	/secrets/{id} /secrets/{id}/rotate /secrets/{id}/update /services/create /services/{id} /services/{id}/commands
 	/services/{id}/promote /services/{id}/rebalance /services/{id}/run /services/{id}/update
 	/stacks/{id}/maintenance /stacks/{id}/operations /stacks/{id}/sleep /stacks/{id}/wake
-	/stacks/{id}/protection /stacks/{id}/restore /stacks/{id}/revisions /stacks/{id}/rollback /stacks/{id}/variables`)
+	/stacks/{id}/protection /stacks/{id}/restore /stacks/{id}/revisions /stacks/{id}/rollback /stacks/{id}/variables
+	/unlock`)
 
 // give adds settings to a service and its tasks, and returns one of its replicas.
 func (f *fixture) give(service, settings string) (replica *cluster.Task) {
