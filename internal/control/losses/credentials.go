@@ -53,17 +53,21 @@ func compareSecrets(old, s *service) (found []Loss) {
 	for _, target := range sortedKeys(old.secrets) {
 		had := old.secrets[target]
 		if gets, ok := s.secrets[target]; ok && !bytes.Equal(had.value, gets.value) {
-			found = append(found, Loss{
-				Code: check.ChangedSecret,
-				Kind: shoalapi.AllowSecrets,
-				Text: fmt.Sprintf("%s gets another value for secret %s, but its data may need the old one",
-					s.name, had.name),
-				Advice: "keep the deployed value, or change it with 'shoal secret rotate'",
-				Action: shoalapi.ActionRotateSecret,
-			})
+			found = append(found, ChangedSecret(s.name, had.name))
 		}
 	}
 	return found
+}
+
+// ChangedSecret returns the loss of a service with data that gets another value for a secret.
+func ChangedSecret(service, name string) Loss {
+	return Loss{
+		Code:   check.ChangedSecret,
+		Kind:   shoalapi.AllowSecrets,
+		Text:   fmt.Sprintf("%s gets another value for secret %s, but its data may need the old one", service, name),
+		Advice: "keep the deployed value, or change it with 'shoal secret rotate'",
+		Action: shoalapi.ActionRotateSecret,
+	}
 }
 
 // comparePasswords finds the environment variables with a password that changes.

@@ -26,7 +26,7 @@ func (p *planner) planSecretRemoval(s *cluster.Secret, keptFor string) (steps []
 		keep.Action, keep.KeptFor = cluster.OperationKeep, keptFor
 		steps = append(steps, keep)
 	}
-	if keptFor == "" || p.request.Removal.DeletesVolumes {
+	if keptFor == "" || p.deletesAllData() {
 		return append(steps, removal)
 	}
 

@@ -47,7 +47,7 @@ func (p *planner) addDataRemoval(
 // planKeptSecretsRemoval removes the secrets that an earlier removal has left for the stack's data.
 func (p *planner) planKeptSecretsRemoval() (steps []cluster.OperationStep) {
 	for _, s := range listOfStack[*cluster.Secret](p.Snap, p.Stack) {
-		if s.Spec.Labels[cluster.LabelKept] != "" {
+		if s.Spec.Labels[cluster.LabelKept] == cluster.KeptForVolumes && p.deletesAllData() {
 			steps = append(steps, newRemoval(cluster.KindSecret, s.Spec.Name, s.ID))
 		}
 	}
@@ -60,11 +60,7 @@ func (p *planner) planVolumeRemoval() (steps []cluster.OperationStep) {
 		return nil
 	}
 
-	var deployed []swarm.ServiceSpec
-	for s := range store.List[*cluster.Service](p.Snap) {
-		deployed = append(deployed, s.Spec)
-	}
-	isOwn := matchOwnVolumes(p.Stack, p.request.Removal.Declared, deployed)
+	isOwn := p.matchDeletedVolumes()
 	p.findUnreachableVolumes(isOwn)
 
 	for _, n := range p.Nodes {
@@ -90,6 +86,36 @@ func (p *planner) planVolumeRemoval() (steps []cluster.OperationStep) {
 		}
 	}
 	return steps
+}
+
+func (p *planner) matchDeletedVolumes() func(name string) bool {
+	var deployed []swarm.ServiceSpec
+	for s := range store.List[*cluster.Service](p.Snap) {
+		deployed = append(deployed, s.Spec)
+	}
+	return matchOwnVolumes(p.Stack, p.request.Removal.Declared, deployed)
+}
+
+// deletesAllData reports whether the removal leaves no data that may need a secret, such as an external volume.
+func (p *planner) deletesAllData() bool {
+	if !p.request.Removal.DeletesVolumes {
+		return false
+	}
+
+	isDeleted := p.matchDeletedVolumes()
+	for v := range store.List[*cluster.Volume](p.Snap) {
+		if slices.Contains(v.Owners, cluster.StackOwner(p.Stack)) && homes.HoldsData(v) && !isDeleted(v.Name) {
+			return false
+		}
+	}
+
+	stays := func(m mount.Mount) bool {
+		isForEachSlot := strings.Contains(m.Source, "{{") // these have records
+		return cluster.HoldsData(m) && !isForEachSlot && !strings.HasSuffix(m.Source, ".sock") && !isDeleted(m.Source)
+	}
+	return !slices.ContainsFunc(p.listSpecs(), func(spec swarm.ServiceSpec) bool {
+		return slices.ContainsFunc(cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts, stays)
+	})
 }
 
 // findUnreachableVolumes finds the volumes whose data would come back after their deletion.

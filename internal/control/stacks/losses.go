@@ -1,10 +1,12 @@
 package stacks
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -106,6 +108,7 @@ func (d draft) checkLosses(
 	found = append(found, opened...)
 	found = append(found, control.FindPoliciesLeftBehind(ctx, before, specs)...)
 	found = append(found, byHand.findReopened(deployed, specs)...)
+	found = append(found, findChangedKeys(before, d.snapshot(), specs)...)
 	found = append(found, d.findLockouts(ctx, sub, before, adoptions)...)
 	judged := losses.Judge(sub.caller, sub.adaptLosses(found, before, d.snapshot()))
 	sub.out.Findings = append(sub.out.Findings, judged...)
@@ -117,6 +120,31 @@ func (d draft) checkLosses(
 		return nil, refusal("that is not the live revision of stack %s", sub.stack)
 	}
 	return locks, sub.caller.RefuseLosses(sub.stack, judged, "If you mean it, add")
+}
+
+// findChangedKeys finds the secrets that a removal has kept for the stack's data, and that get other values.
+func findChangedKeys(before, after *store.Snapshot, specs rollout.Specs) (found []losses.Loss) {
+	for _, name := range slices.Sorted(maps.Keys(specs)) {
+		c := specs[name].TaskTemplate.ContainerSpec
+		if _, exists := before.ServiceByName(name); exists || c == nil ||
+			!slices.ContainsFunc(c.Mounts, cluster.HoldsData) {
+			continue
+		}
+
+		for _, ref := range c.Secrets {
+			kept, exists := before.SecretByName(ref.SecretName)
+			if !exists || kept.Spec.Labels[cluster.LabelKept] == "" {
+				continue
+			}
+
+			had, hadData := store.Get[*cluster.SecretData](before, kept.ID)
+			has, hasData := store.Get[*cluster.SecretData](after, ref.SecretID)
+			if hadData && hasData && !bytes.Equal(had.Data, has.Data) {
+				found = append(found, losses.ChangedSecret(name, ref.SecretName))
+			}
+		}
+	}
+	return found
 }
 
 // listSpecsInForce returns the specs with which a stack's replicas run.
