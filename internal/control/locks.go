@@ -120,7 +120,8 @@ func (m *Manager) keepLocksOfRequest(snap *store.Snapshot, spec *swarm.ServiceSp
 
 	for _, k := range KeepLocks(snap, spec, goesBack, nil) {
 		command := shoalapi.FormatUnlockCommand(spec.Labels[cluster.LabelStack], k.Addresses...)
-		warnings = append(warnings, k.Text+", because of a lock: to open it, first run: "+command)
+		warnings = append(warnings, k.Text+", because of a lock. To open it, run this, and then "+
+			"remove it from the service:\n  "+command)
 	}
 	return warnings
 }
@@ -146,7 +147,7 @@ func DescribeVerdict(ctx context.Context, c exposure.Change, v exposure.Verdict,
 		switch {
 		case o.Outcome == exposure.Unlocked:
 			loss.Code, loss.Advice = check.OpenAddress, ""
-			loss.Text = fmt.Sprintf("%s is unlocked, and needs no %s", o.Address, o.Class)
+			loss.Text = o.Address + " is unlocked"
 		case o.Outcome == exposure.Blocked && c.After.UpgradeIsFinished():
 			loss.Code, loss.Advice = check.KeptClosed, ""
 			loss.Text = fmt.Sprintf("%s responds with 503 until it has its %s again: to open it, run: %s",
@@ -196,6 +197,9 @@ func adviseOn(o exposure.Opening) string {
 		return "keep the label " + cluster.LabelEgress
 	case o.Cause == exposure.HasVoidCheck:
 		return "remove that route, or give the check's router the same schemes and a higher priority"
+	case o.HasUnknownTarget:
+		return "remove that address, or give it a check too; if the route leads to another port of the container, " +
+			"name that port, as in shoal.http: HOST=80"
 	case o.Cause == exposure.LeadsAround:
 		return "remove that address, or give it a check too"
 	}

@@ -59,6 +59,8 @@ type Opening struct {
 	Cause          Cause
 	Outcome        Outcome
 	NeedsAdmin     bool
+	// HasUnknownTarget means that a route names no port of the container, so that it may lead to any.
+	HasUnknownTarget bool
 }
 
 // Verdict is the result of [Judge].
@@ -107,8 +109,16 @@ func Judge(c Change) Verdict {
 		return w.LosesClass && (j.after.hasEdge || w.Part != cluster.PartRoutes)
 	})
 	j.findNewlyOpen()
+
+	// An unlock that has waited since before a check is not about that check.
+	ended := slices.Clone(j.Used)
+	for _, lock := range j.liveAfter {
+		if known := j.had.byKey[lock.key()]; known == nil || !known.isLive {
+			ended = append(ended, j.after.listAddresses(lock.Lock)...)
+		}
+	}
 	j.had.locks = append(j.had.locks, j.added...)
-	j.Writes = j.had.editRecords(c.Before, c.Holder, j.Used).listWrites()
+	j.Writes = j.had.editRecords(c.Before, c.Holder, ended).listWrites()
 	return j.Verdict
 }
 
@@ -160,20 +170,20 @@ func (j *judgement) judgeLock(lock *knownLock, now heldLock, isLive bool) {
 		return
 	}
 
-	// Whoever has opened the service beside a port, or in the place of a route, has nothing left to hide there.
+	// A service that is open beside its port, or in the place of its route, may get further host names.
 	isOpenAnyway := (lock.Rule == "" || !isLive) &&
 		slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool { return e.IsBeside })
 
 	known := lock.Lock
 	for _, w := range j.after.listWays(known, j.liveAfter) {
-		if hasException(known, w) || (w.IsBeside && isOpenAnyway) {
+		if hasException(known, w) || (w.isRoute && isOpenAnyway) {
 			continue
 		}
 
 		o := own
 		o.Address, o.Service = w.address, w.Service
 		if w.IsBeside {
-			o.Cause = LeadsAround
+			o.Cause, o.HasUnknownTarget = LeadsAround, w.hasUnknownTarget
 			o.NeedsAdmin = lock.holder != j.Holder || (own.NeedsAdmin && w.published.Protocol != "")
 		}
 
@@ -250,7 +260,7 @@ func (j *judgement) judgeNewLock(lock heldLock) {
 		}
 		o.Locked, o.NeedsAdmin = cmp.Or(j.after.listAddresses(lock.Lock)...), lock.holder != j.Holder
 		if w.IsBeside {
-			o.Cause = LeadsAround
+			o.Cause, o.HasUnknownTarget = LeadsAround, w.hasUnknownTarget
 		}
 
 		switch {
@@ -273,7 +283,8 @@ func (j *judgement) isUnlocked(address string, needsAdmin bool) bool {
 func (j *judgement) add(o Opening, outcome Outcome) {
 	o.Outcome = outcome
 	isSame := func(other Opening) bool {
-		return other.Address == o.Address && other.Class == o.Class && other.Outcome == outcome
+		return other.Address == o.Address && other.Class == o.Class && other.Outcome == outcome &&
+			(o.Cause != LeadsAround || other.Locked == o.Locked)
 	}
 	if !slices.ContainsFunc(j.Openings, isSame) {
 		j.Openings = append(j.Openings, o)

@@ -240,6 +240,12 @@ var changes = []change{
 		"refused b.test"},
 	{"a host that it covers", "web" + site + admin + login,
 		"web" + site + ",b.test" + router + "Host(`a.test`,`b.test`)&&PathPrefix(`/admin`)" + login, ""},
+	{"a host that has only another path's login", "web" + site + admin + login,
+		"web" + site + ",b.test" + admin + login + " traefik.http.routers.o.rule=Host(`b.test`)&&PathPrefix(`/metrics`)" +
+			" traefik.http.routers.o.tls=true traefik.http.routers.o.middlewares=m", "refused a.test; refused b.test"},
+	{"a host with a router of its own for it", "web" + site + admin + login,
+		"web" + site + ",b.test" + admin + login + " traefik.http.routers.o.rule=Host(`b.test`)&&PathPrefix(`/admin`)" +
+			" traefik.http.routers.o.tls=true traefik.http.routers.o.middlewares=m", ""},
 	{"a port past it", "web" + site + admin + login, "web 80:80" + site + admin + login, "refused 80/tcp"},
 	{"a port of another program", "web 80:80" + balancer + host + login, "web 80:80 22:22" + balancer + host + login,
 		""},
@@ -254,6 +260,7 @@ var changes = []change{
 
 	{"a renamed database", "db 5432:5432" + local, "pg 5432:5432", "refused 5432/tcp"},
 	{"a replaced port", "web 8096:80" + local, "web 8196:80", "refused 8196/tcp"},
+	{"the same beside a site", "web 8096:80" + local + site, "web 8196:80" + site, "refused 8196/tcp"},
 	{"another bind address", "db 1:1" + local, "db 1:1" + at + "203.0.113.7", "refused 1/tcp"},
 	{"a narrower one", "db 1:1" + at + "10.0.0.1", "db 1:1" + local, ""},
 	{"loopback for an allowlist", "db 1:1" + private, "db 1:1" + local, ""},
@@ -495,6 +502,21 @@ func TestAnUnlockOpensOnlyWhatItIsUsedFor(t *testing.T) {
 		if got := m.deploy(step[0]); got != step[1] {
 			t.Errorf("%s: got %q, want %q", step[0], got, step[1])
 		}
+	}
+}
+
+func TestAnUnlockDoesNotWaitForALaterCheck(t *testing.T) {
+	m := newMockSwarm(t)
+	m.deploy("web" + site)
+	writes, _, err := Unlock(m.store.Snapshot(), "s", []cluster.Unlock{{Address: "a.test"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	m.write(m.store, writes...)
+	m.deploy("web" + site + signIn)
+	if got := m.deploy("web" + site); got != "refused a.test" {
+		t.Errorf("got %q, want a refusal", got)
 	}
 }
 

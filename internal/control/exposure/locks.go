@@ -2,7 +2,9 @@ package exposure
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -144,6 +146,10 @@ type way struct {
 	// route is set if the way is a route at the lock's own address, and published if it is a port.
 	route     *routes.Way
 	published reach.PortRange
+	// isRoute is set for a route beside the lock.
+	isRoute bool
+	// hasUnknownTarget means that it counts as beside a lock only because a route names no port of the container.
+	hasUnknownTarget bool
 }
 
 // canBeBlocked reports whether the edge blocks the way once the lock is stored, unless it is an exception.
@@ -222,26 +228,46 @@ func (v *view) listWaysBeside(lock cluster.Lock, live []heldLock) (ways []way) {
 		for _, p := range v.portsOf(name) {
 			if !p.isAt(lock) && mayOverlap(p.targets(), targets) &&
 				findReach(v.records, spec.Labels, &p.options).IsEverybody() {
-				ways = append(ways, p.newWay(true))
+				w := p.newWay(true)
+				w.hasUnknownTarget = lock.Target == 0
+				ways = append(ways, w)
 			}
 		}
 
 		for _, e := range v.listOpenRoutesTo(name) {
 			for _, host := range v.index.ListHosts(e) {
-				// A public site may have a login for one path on each of its host names.
-				isLockedToo := lock.Rule != "" && (v.index.Rule(lock.Rule).Covers(host, "", true) ||
-					host == lock.Host ||
-					slices.ContainsFunc(live, func(l heldLock) bool {
-						return l.Rule != "" && l.Host == host && slices.Contains(l.Services, name)
-					}))
 				leadsThere := mayOverlap(listTargets(reach.PortRange{}, e.Target()), targets)
-				if !isLockedToo && leadsThere && v.listOpenSchemes(e, host) != nil {
-					ways = append(ways, newNamedWay(routes.FormatAddress(host, ""), e.Service, true))
+				if leadsThere && v.listOpenSchemes(e, host) != nil && !v.isClosedToo(host, name, lock, live) {
+					w := newNamedWay(routes.FormatAddress(host, ""), e.Service, true)
+					w.isRoute, w.hasUnknownTarget = true, lock.Rule == "" && e.Target() == 0
+					ways = append(ways, w)
 				}
 			}
 		}
 	}
 	return ways
+}
+
+// isClosedToo reports whether a service has checks on another host name for all the paths of a route's lock. So a
+// public site may have a login for /admin on each of its host names.
+func (v *view) isClosedToo(host, service string, lock cluster.Lock, live []heldLock) bool {
+	if lock.Rule == "" {
+		return false
+	}
+	if host == lock.Host || len(v.index.ListAddresses(host, lock.Rule)) > 0 {
+		return true
+	}
+
+	hasLock := func(l heldLock) bool { return l.Rule != "" && l.Host == host && slices.Contains(l.Services, service) }
+	hasCheck := func(checks []routes.Check) bool { return len(checks) > 0 }
+	isOpen := func(address string) bool {
+		_, path, _ := strings.Cut(address, "/")
+		ways := v.index.ListWays(host, fmt.Sprintf("PathPrefix(%q)", "/"+path), hasCheck)
+		return slices.ContainsFunc(ways, func(w routes.Way) bool {
+			return !w.IsOpenPath && slices.Contains(w.Route.Route.Upstream.Services, service)
+		})
+	}
+	return slices.ContainsFunc(live, hasLock) && !slices.ContainsFunc(v.listAddresses(lock), isOpen)
 }
 
 // listOpenRoutesTo returns the routes without any check that lead to a service.

@@ -41,7 +41,8 @@ func (s *submission) keepLocks(ctx context.Context, before *store.Snapshot, merg
 			case s.cause.ReplacesData():
 				s.restoreNotes = append(s.restoreNotes, note+".")
 			case s.cause.GoesBack():
-				s.report(check.KeptClosed, "%s", note)
+				s.report(check.KeptClosed, "%s. To go without:\n  shoal stack rollback --to %d %s %s",
+					k.Text, s.out.RolledBackTo, shoalapi.FormatAllowFlags(values), s.stack)
 			default:
 				s.report(check.KeptAddress, "%s", note)
 			}
@@ -54,7 +55,7 @@ func (s *submission) keepLocks(ctx context.Context, before *store.Snapshot, merg
 
 // bindNewDatabases publishes a database's port only on 127.0.0.1 if it is new, and its file does not say for whom it
 // is. Its lock then keeps that address. A port that is open already, under any service's name, may have clients.
-func (s *submission) bindNewDatabases(ctx context.Context, before *store.Snapshot) {
+func (s *submission) bindNewDatabases(ctx context.Context, before *store.Snapshot) error {
 	isKnown := map[string]bool{}
 	for _, u := range slices.Concat(control.ListUnlocked(ctx, s.Allow), exposure.ListUnlocked(before, s.stack)) {
 		isKnown[u.Address] = true
@@ -70,14 +71,20 @@ func (s *submission) bindNewDatabases(ctx context.Context, before *store.Snapsho
 		for _, p := range control.FindOpenDatabases(before, spec) {
 			address := exposure.FormatPort(spec.Name, p)
 			namesAddress := exposure.HasLabelFor(spec, cluster.LabelPublishAddress, exposure.RangeOf(p))
-			if cluster.IsComposeMode(spec.Labels) && !isKnown[address] && !namesAddress &&
-				exposure.BindToLoopback(spec, p) {
-				s.report(check.KeptAddress, "%s publishes %s's port %s only on 127.0.0.1: to open it, "+
-					"list its clients in the label %s, and deploy with --unlock %s",
-					spec.Name, cluster.DatabasePorts[p.TargetPort], address, cluster.LabelPublishFrom, address)
+			program := cluster.DatabasePorts[p.TargetPort]
+			switch {
+			case !cluster.IsComposeMode(spec.Labels) || isKnown[address] || namesAddress:
+			case exposure.BindToLoopback(spec, p):
+				s.report(check.KeptAddress, "%s publishes %s's port %s only on 127.0.0.1: to open it, list its clients "+
+					"in the label %s, and deploy with --unlock %[3]s", spec.Name, program, address,
+					cluster.LabelPublishFrom)
+			default:
+				return refusal("%s would publish %s's port %d to everybody: give the port a number on the nodes, "+
+					"or list its clients in the label %s", spec.Name, program, p.TargetPort, cluster.LabelPublishFrom)
 			}
 		}
 	}
+	return nil
 }
 
 // judgeLocks returns what a submission opens, and the writes that store the locks which it touches. after has all of

@@ -84,7 +84,9 @@ func (d draft) mergeKeptSettings(ctx context.Context, sub *submission, before *s
 	// The merge compares these specs with the deployed ones, which have their bound ports and equal versions already.
 	if sub.cause.IsDeploy() {
 		sub.keepLocks(ctx, before, nil)
-		sub.bindNewDatabases(ctx, before)
+		if err := sub.bindNewDatabases(ctx, before); err != nil {
+			return handMerge{}, err
+		}
 	}
 	if sub.cause != transition.Comparison {
 		sub.keepEqualVersions(d.snapshot())

@@ -127,6 +127,13 @@ func TestANewDatabasePortIsOnlyForLoopback(t *testing.T) {
 	}
 }
 
+func TestADatabasePortThatNoLabelCanBindIsRefused(t *testing.T) {
+	withPublicNodes(t, func(r stackRig) {
+		db := part("db", 1, publishingPorts([2]uint32{0, 6379}, [2]uint32{0, 9121}))
+		r.wantRefusal(r.Context(), stackOf(db), "port 6379 to everybody")
+	})
+}
+
 func TestAnOpenDatabasePortStaysOpen(t *testing.T) {
 	withPublicNodes(t, func(r stackRig) {
 		r.submitAll(unlocking(stackOf(part("db", 1, onPostgresPort)), "5432/tcp"))
