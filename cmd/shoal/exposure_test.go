@@ -32,7 +32,8 @@ func TestALockStaysUntilItIsUnlocked(t *testing.T) {
 	})
 
 	t.Logf("%+v", counts)
-	rarest := min(counts.UnlockFlags, counts.UnlockCommands, counts.RolledBack, counts.DeployedAsDocker)
+	rarest := min(counts.UnlockFlags, counts.UnlockCommands, counts.RolledBack, counts.Restored,
+		counts.DeployedAsDocker)
 	if hasPlayedAll && count >= 4 && rarest == 0 {
 		t.Errorf("got %+v, want seeds that try each rule", counts)
 	}

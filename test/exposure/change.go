@@ -358,16 +358,16 @@ func (h *history) fail(file *composeFile) error {
 
 var refusedSite = regexp.MustCompile(`refuses this change.* would serve \S+\.test\S* without`)
 
-// rollBack runs a rollback. It may lack a target, or find a port taken or locked. An exception to a check of the live
-// file is for one rule, so an earlier rule for that address may get a 503.
-func (h *history) rollBack(role Role, args ...string) error {
+// goBack runs a rollback or a restore, and counts its success. It may lack a target, or find a port taken or locked. An
+// exception to a check of the live file is for one rule, so an earlier rule for that address may get a 503.
+func (h *history) goBack(count *int, role Role, args ...string) error {
 	before := h.now
 	output, failure, err := h.run(role, args...)
 	switch {
 	case err != nil:
 		return err
 	case failure == nil:
-		h.Counts.RolledBack++
+		*count++
 	case refusedSite.MatchString(output):
 		return errors.New("the rollback was refused for a site, which the edge could have blocked")
 	case strings.Contains(output, "refuses this change"):

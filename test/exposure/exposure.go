@@ -1,7 +1,8 @@
 // Package exposure is the property test of locks, for the simulation and for the lab. It edits a Compose file at
 // random, and deploys each version with Shoal's client or as Docker's does. In between it deploys older and failing
-// files, rolls the stack or a service back, and removes them. Visitors with and without a listed address, a password
-// and a token then try every address that any such file can have. What they reach is the oracle (locks.go):
+// files, rolls the stack or a service back, restores a backup, and removes them. Visitors with and without a listed
+// address, a password and a token then try every address that any such file can have. What they reach is the oracle
+// (locks.go):
 //
 //   - A request that a login, an allowlist or a bind address has turned away does not get in until its address is
 //     unlocked. That also holds while a command runs. An operator opens no bind address.
@@ -31,6 +32,8 @@ import (
 
 // Stack is the name of the stack under test.
 const Stack = "shop"
+
+const repository = "far"
 
 // Source is where a request comes from.
 type Source string
@@ -84,11 +87,12 @@ type Tester struct {
 	swarm      Swarm
 	dir, token string
 	requests   []request
+	hasBackups bool
 }
 
 // Counts counts the steps, and what they have met.
 type Counts struct {
-	Deployed, DeployedAsDocker, Repeated, Failed, RolledBack, Removed int
+	Deployed, DeployedAsDocker, Repeated, Failed, RolledBack, Restored, Removed int
 	// Blocked steps have ended with a lock that responds with 503.
 	UnlockFlags, UnlockCommands, Blocked int
 }
@@ -100,6 +104,7 @@ func (c *Counts) Add(other Counts) {
 	c.Repeated += other.Repeated
 	c.Failed += other.Failed
 	c.RolledBack += other.RolledBack
+	c.Restored += other.Restored
 	c.Removed += other.Removed
 	c.UnlockFlags += other.UnlockFlags
 	c.UnlockCommands += other.UnlockCommands
@@ -132,6 +137,13 @@ func NewTester(swarm Swarm, dir string) (*Tester, error) {
 		t.token = tokenPattern.FindString(output)
 	}
 	return t, nil
+}
+
+// AddBackups creates a backup repository, and so lets the seeds restore the stack.
+func (t *Tester) AddBackups(address string) error {
+	t.hasBackups = true
+	_, err := t.runAsAdmin("backup", "create", repository, address)
+	return err
 }
 
 func writeCertificate(path string) error {
@@ -208,13 +220,37 @@ func (w *walk) step() error {
 	case choice == 11:
 		return w.remove("service", "rm", service)
 	case choice == 12:
-		return w.rollBack(role, "service", "rollback", "--quiet", service)
+		return w.goBack(&w.Counts.RolledBack, role, "service", "rollback", "--quiet", service)
 	case choice == 13:
 		file := w.edit(last)
 		file.broken = draw(w.rng, file.services...).id
 		return w.fail(&file)
+	case choice == 14 && w.hasBackups:
+		return w.restore()
 	}
-	return w.rollBack(role, "stack", "rollback", "--wait", Stack)
+	return w.goBack(&w.Counts.RolledBack, role, "stack", "rollback", "--wait", Stack)
+}
+
+// restore backs up the last file's stack, deploys an edit of it, and restores the backup.
+func (w *walk) restore() error {
+	saved, edited := w.last.clone(), w.edit(&w.last)
+	saved.hasData, edited.hasData = true, true
+	if _, err := w.deploy(client{role: Admin}, &saved, false); err != nil {
+		return err
+	}
+	if err := w.mustRun(Admin, "volume", "backup", Stack+"_data"); err != nil {
+		return err
+	}
+
+	at := time.Now().Format(time.RFC3339)
+	w.last = saved
+	if _, err := w.deploy(client{role: Admin}, &edited, false); err != nil {
+		return err
+	}
+
+	edited.hasData = false
+	w.files, w.last = append(w.files, edited), edited
+	return w.goBack(&w.Counts.Restored, Admin, "stack", "restore", "--yes", "--at", at, Stack)
 }
 
 func (w *walk) edit(old *composeFile) composeFile {

@@ -41,6 +41,8 @@ type composeFile struct {
 	lastID  int
 	// broken is the service whose program does not start, if any.
 	broken int
+	// hasData adds a service with a volume, so that the stack has something to back up.
+	hasData bool
 }
 
 type service struct {
@@ -139,6 +141,13 @@ func (f *composeFile) format(swarm Swarm) string {
 
 		line, _ := json.Marshal(keys) // it is plain data
 		text += fmt.Sprintf("  %s: %s\n", s.name, strings.ReplaceAll(string(line), `\u0026`, "&"))
+	}
+
+	if f.hasData {
+		keys := swarm.DescribeProgram(0, Stack+"_db")
+		keys["volumes"], keys["deploy"] = []string{"data:/data"}, map[string]any{"update_config": quickUpdate}
+		line, _ := json.Marshal(keys) // it is plain data
+		text += fmt.Sprintf("  db: %s\nvolumes: {data: {labels: {shoal.backup: %s}}}\n", line, repository)
 	}
 	return text
 }

@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,6 +23,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/node"
+	"shoal.dev/shoal/internal/volume/restic"
 	"shoal.dev/shoal/test/exposure"
 )
 
@@ -31,12 +33,14 @@ const labelServiceName = "com.docker.swarm.service.name"
 func CheckExposure(t *testing.T, shoal Client, seed uint64, steps int) (counts exposure.Counts) {
 	dir, remove := makeDiskDir(t)
 	defer remove()
+	defer restic.UseMock(new(resticMock).run)()
 
 	inBubble(t, func(t *testing.T) {
 		defer time.Sleep(time.Hour) // for what clients have left to expire
 
 		w := newWorld(seed, 2, runOptions{
 			Dir:            dir,
+			Volumes:        true,
 			StartsFirst:    true,
 			AcceptRequests: respondWithServiceName,
 			Equip:          listenOnDefaultPort,
@@ -88,7 +92,12 @@ func (s exposedSwarm) newTester() (*exposure.Tester, error) {
 			return nil, fmt.Errorf("shoal %s: %s", command, output)
 		}
 	}
-	return exposure.NewTester(s, s.world.opts.Dir)
+
+	tester, err := exposure.NewTester(s, s.world.opts.Dir)
+	if err != nil {
+		return nil, err
+	}
+	return tester, tester.AddBackups(filepath.Join(s.world.opts.Dir, "backups"))
 }
 
 func (s exposedSwarm) Run(role exposure.Role, args ...string) (string, error) {
