@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/network"
 )
@@ -342,7 +343,7 @@ func (e *fakeEngine) Pull(
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.remote[ref] {
-		return errdefs.ErrNotFound.WithMessage("manifest unknown")
+		return ledger.Errorf(engine.ErrNoManifest, "manifest unknown")
 	}
 
 	e.images[ref] = true

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
@@ -138,8 +137,7 @@ func explainPullError(t *cluster.Task, err error) string {
 	spec := &swarm.ServiceSpec{Annotations: t.Annotations, TaskTemplate: t.Spec}
 	tag, digest := cluster.SplitDigest(cluster.ImageOf(spec))
 
-	// The engine gives a missing platform and refused credentials the same type.
-	isUnknown := errdefs.IsNotFound(err) && strings.HasSuffix(err.Error(), "manifest unknown")
+	isUnknown := errors.Is(err, engine.ErrNoManifest)
 	if !isUnknown || tag == "" || digest == "" || cluster.IsSwarmImage(tag) || cluster.HasWrittenDigest(spec) {
 		return err.Error()
 	}

@@ -52,7 +52,7 @@ func (e *Engine) resolveRemote(n reference.Named, auth *registry.AuthConfig) (st
 		return imageID(n), nil
 	}
 
-	return "", ledger.Errorf(errdefs.ErrNotFound,
+	return "", ledger.Errorf(engine.ErrNoManifest,
 		"manifest for %s not found: manifest unknown", reference.FamiliarString(n))
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/distribution/reference"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/lib/registryauth"
 )
@@ -63,7 +64,7 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 	}
 
 	if errdefs.IsNotFound(err) {
-		return ledger.Errorf(errdefs.ErrNotFound, "manifest for %s not found: manifest unknown", ref)
+		return ledger.Errorf(engine.ErrNoManifest, "manifest for %s not found: manifest unknown", ref)
 	}
 
 	return ledger.Errorf(errdefs.ErrUnavailable, "cannot pull %s: %s", ref, text)
