@@ -246,6 +246,10 @@ func (s *pageSession) try(ctx context.Context, step pageStep) error {
 		return err
 	}
 
+	const refusal = "refuses this change" // "…" must not hide it
+	if strings.Contains(out, refusal) && !strings.Contains(strings.Join(step.lines, " "), refusal) {
+		return fmt.Errorf("the page does not show this refusal:\n%s", out)
+	}
 	return matchOutput(step.lines, out, step.anyOrder)
 }
 
