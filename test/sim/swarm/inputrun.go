@@ -187,7 +187,7 @@ func (t *team) setUp(action laterAction) {
 	}
 
 	t.admin("swarm", "update", "--allow-privileged")
-	t.admin("console", "grant", "group:developers", string(asOperator))
+	t.admin("console", "grant", "--safe-policy=false", "group:developers", string(asOperator))
 	t.admin("secret", "create", ownedByStack, "shop_key", t.writeFile("key", secretValue))
 	if t.input.isHarmlessFirst {
 		t.admin("secret", "create", ownedByStack, "shop_own", t.writeFile("own", "meant"))
