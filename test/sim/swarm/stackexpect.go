@@ -197,6 +197,7 @@ func (u *stackUser) expectRestored(step) (err error) {
 }
 
 // expectStarted wants exactly these services to have started a container since "remember", in this order.
+// Those that are joined with "+" start together, in any order.
 func (u *stackUser) expectStarted(s step) error {
 	var started []string
 	for _, p := range u.listStarted()[u.memory.startsSeen:] {
@@ -205,7 +206,16 @@ func (u *stackUser) expectStarted(s step) error {
 		}
 	}
 
-	if !slices.Equal(slices.Compact(started), s.args) {
+	started = slices.Compact(started)
+
+	var want []string
+	for _, arg := range s.args {
+		together := strings.Split(arg, "+")
+		slices.SortFunc(together, func(a, b string) int { return slices.Index(started, a) - slices.Index(started, b) })
+		want = append(want, together...)
+	}
+
+	if !slices.Equal(started, want) {
 		return fmt.Errorf("%v have started", started)
 	}
 	return nil
