@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -56,7 +55,7 @@ func (p *planner) listSpecs() (specs []swarm.ServiceSpec) {
 // needsVariables reports whether the stack leaves data whose variables its caller must be able to supply again.
 func (p *planner) needsVariables() bool {
 	options := p.request.Removal
-	if len(p.Revisions) == 0 || options.DeletesVolumes {
+	if len(p.Revisions) == 0 || p.deletesAllData() {
 		return false
 	}
 
@@ -73,12 +72,7 @@ func (r Revision) listSpecs() []swarm.ServiceSpec {
 
 func writesData(spec swarm.ServiceSpec) bool {
 	c := spec.TaskTemplate.ContainerSpec
-	return c != nil && slices.ContainsFunc(c.Mounts, keepsData)
-}
-
-// keepsData reports whether a mount is a named volume or a host's folder to which a service can write.
-func keepsData(m mount.Mount) bool {
-	return !m.ReadOnly && m.Source != "" && (m.Type == mount.TypeVolume || m.Type == mount.TypeBind)
+	return c != nil && slices.ContainsFunc(c.Mounts, cluster.HoldsData)
 }
 
 // findLostVariables reports the values of the latest revision that neither the swarm nor the caller has.

@@ -141,7 +141,7 @@ const maxNames = 10
 func (p *planner) listVolumes() (names []string) {
 	for _, s := range p.graph.services {
 		for _, m := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
-			if isTemplate := strings.Contains(m.Source, "{{"); keepsData(m) && !isTemplate {
+			if isTemplate := strings.Contains(m.Source, "{{"); cluster.HoldsData(m) && !isTemplate {
 				names = append(names, m.Source)
 			}
 		}

@@ -111,7 +111,7 @@ func (p *planner) deletesAllData() bool {
 
 	stays := func(m mount.Mount) bool {
 		isForEachSlot := strings.Contains(m.Source, "{{") // these have records
-		return cluster.HoldsData(m) && !isForEachSlot && !strings.HasSuffix(m.Source, ".sock") && !isDeleted(m.Source)
+		return cluster.HoldsData(m) && !isForEachSlot && !isDeleted(m.Source)
 	}
 	return !slices.ContainsFunc(p.listSpecs(), func(spec swarm.ServiceSpec) bool {
 		return slices.ContainsFunc(cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts, stays)
