@@ -52,7 +52,8 @@ type EdgeSpec struct {
 
 	// From lists who may reach the edge.
 	From reach.Sources `json:",omitempty"`
-	// Skipped names the services that get the label shoal.edge=false whenever they lack that label. A request adds to it.
+	// Skipped names the services that get the label shoal.edge=false whenever they lack that label. A request adds to
+	// it.
 	Skipped []string `json:",omitempty"`
 }
 

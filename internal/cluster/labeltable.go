@@ -18,7 +18,7 @@ type LabelInfo struct {
 	// Part is set for a service's label that says who can reach the service, or what it can reach.
 	Part ExposurePart
 	// Widens reports whether the value after admits more than the value before, where "" is a label that is not set. It
-	// is nil unless the value alone says that.
+	// is nil if the two values are not enough to decide.
 	Widens func(before, after string) bool
 }
 

@@ -63,8 +63,8 @@ func (a OperationAction) EndsTasks() bool { return a == OperationStop || a == Op
 // OperationStep is one change of an [Operation].
 type OperationStep struct {
 	Action OperationAction
-	// Object is "service", "secret", "config", "network", "volume", "follow" for a Git deployment, "preview" or "stack".
-	// To start a stack wakes it, and to remove a stack deletes its revisions.
+	// Object is "service", "secret", "config", "network", "volume", "follow" for a Git deployment, "preview" or
+	// "stack". To start a stack wakes it, and to remove a stack deletes its revisions.
 	Object Kind
 	// Name is the object's full name, or the source of a Git deployment.
 	Name string

@@ -64,8 +64,8 @@ type PreviewSpec struct {
 	Shared []string `json:",omitempty"`
 	// Logins has lines of an htpasswd file. If there are any, each route of a preview asks for one.
 	Logins []string `json:",omitempty"`
-	// SignIn says whether previews have the team's sign-in, in place of Logins. If neither is set, they have it while
-	// the swarm has a console. A request without it keeps the stored value.
+	// SignIn protects previews with the team's sign-in instead of Logins. If neither is set, the sign-in is used while
+	// the swarm has a console. A request that omits it keeps the stored value.
 	SignIn *bool `json:",omitempty"`
 	// Public has the short names of the services that need no login in previews without data.
 	Public []string `json:",omitempty"`

@@ -47,7 +47,8 @@ func sampleRecords() []cluster.Object {
 		EndedAt:     at,
 		HostPorts:   []swarm.PortConfig{{TargetPort: 53}},
 	}
-	task.ID, task.ServiceID, task.Slot, task.NodeID, task.DesiredState = "task1", "service1", 1, "w1", swarm.TaskStateRunning
+	task.ID, task.ServiceID, task.Slot, task.NodeID, task.DesiredState = "task1", "service1", 1, "w1",
+		swarm.TaskStateRunning
 	task.Status = swarm.TaskStatus{
 		Timestamp:       at,
 		State:           swarm.TaskStateRunning,

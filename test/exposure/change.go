@@ -181,7 +181,8 @@ func (h *history) submit(c client, text string) (a attempt, _ error) {
 	if c.isDocker {
 		limit = 2 * maxServices
 		deploy = func() (string, error, error) {
-			return h.runWatched("docker stack deploy --prune", func() (string, error) { return h.swarm.DeployAsDocker(path) })
+			return h.runWatched("docker stack deploy --prune",
+				func() (string, error) { return h.swarm.DeployAsDocker(path) })
 		}
 	}
 
@@ -302,7 +303,8 @@ func (h *history) deploy(c client, file *composeFile, isProtected bool) (client,
 	for _, r := range h.now.reached.sorted() {
 		isNew := !slices.Contains(before.reached.listServices(), h.now.reached[r]) // it may return as an exception
 		if a.refusals == 0 && !isNew && before.reached.isKeptOut(r) {
-			return c, fmt.Errorf("the request from %s was kept out and gets in, but the protection has not refused that", r)
+			return c, fmt.Errorf("the request from %s was kept out and gets in, "+
+				"but the protection has not refused that", r)
 		}
 	}
 	return c, h.mustRun(Admin, "stack", "unprotect", Stack)

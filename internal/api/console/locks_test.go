@@ -37,7 +37,8 @@ func TestLocks(t *testing.T) {
 	}
 	act := func(grants, action, stack, address string, status int) string {
 		t.Helper()
-		return decode[wire.Outcome](t, f.post(grants, action, wire.Input{Target: stack, Address: address}), status).Message
+		return decode[wire.Outcome](t, f.post(grants, action, wire.Input{Target: stack, Address: address}),
+			status).Message
 	}
 
 	want("operator:shop", "shop", "[5432/tcp live (admin) shop.test live]")

@@ -117,7 +117,8 @@ func TestANodeIsDrainedOnlyOnceItCanBeSwitchedOff(t *testing.T) {
 func (f *fixture) makeGlobal(volume string) {
 	edit(f, f.service("bank_api").ID, func(s *cluster.Service) {
 		s.Spec.Mode = swarm.ServiceMode{Global: &swarm.GlobalService{}}
-		s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: volume, Target: "/data"}}
+		s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: volume,
+			Target: "/data"}}
 	})
 }
 
@@ -130,7 +131,9 @@ func TestDrainPreviewSaysEitherThatAVolumeMovesOrThatItStays(t *testing.T) {
 		p := f.preview("drain", wire.Input{Target: "node1"})
 
 		var got []string
-		if slices.ContainsFunc(p.Changes, func(c wire.Change) bool { return c.Name == "shop_data" && c.Action == "move" }) {
+		if slices.ContainsFunc(p.Changes, func(c wire.Change) bool {
+			return c.Name == "shop_data" && c.Action == "move"
+		}) {
 			got = append(got, "moves")
 		}
 		if strings.Contains(strings.Join(p.Warnings, " "), "shop_data stays") {

@@ -171,8 +171,9 @@ func (c *call) rotate(ctx context.Context, kind string, pattern shoalapi.Pattern
 			Code:     "rotated-value",
 			Severity: shoalapi.SeverityWarning,
 			Text:     "The source of this " + kind + " still has the old value, which no deploy brings back.",
-			Remedy: shoalapi.Remedy{Text: "If it comes from a variable or from the text of the Compose file, change it " +
-				"there instead. If it comes from a file, change that file too: Shoal refuses a deploy with the old file."},
+			Remedy: shoalapi.Remedy{Text: "If it comes from a variable or from the text of the Compose file, " +
+				"change it there instead. If it comes from a file, change that file too: " +
+				"Shoal refuses a deploy with the old file."},
 		})
 	}
 	return rotation, err

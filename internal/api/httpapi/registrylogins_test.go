@@ -69,7 +69,8 @@ func TestALookupTellsRefusedCredentialsFromAMissingImage(t *testing.T) {
 		images.Authorize = func(reference.Named, *registry.AuthConfig) error { return answer }
 
 		w := httptest.NewRecorder()
-		httpapi.New(httpapi.Config{Images: images}).ServeHTTP(w, httptest.NewRequest("GET", "/distribution/a:1/json", nil))
+		httpapi.New(httpapi.Config{Images: images}).ServeHTTP(w,
+			httptest.NewRequest("GET", "/distribution/a:1/json", nil))
 		if w.Code != want {
 			t.Errorf("%T: got the status %d, want %d", answer, w.Code, want)
 		}

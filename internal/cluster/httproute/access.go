@@ -64,7 +64,7 @@ func (r *Route) Protects(broad *Route) bool {
 	return isStricter && !broad.IsBlocked() && r.Rule != broad.Rule && slices.ContainsFunc(r.Upstream.Services, shared)
 }
 
-// IsRestricted reports whether the route is blocked, or has a middleware that keeps somebody out.
+// IsRestricted reports whether the route is blocked, or has a login or an IP allowlist.
 func (r *Route) IsRestricted() bool {
 	return r.IsBlocked() || slices.ContainsFunc(r.Middlewares, func(m Middleware) bool {
 		return m.BasicAuth != nil || m.ForwardAuth != nil || m.IPAllowList != nil

@@ -24,7 +24,8 @@ type Change struct {
 	// IsRemoval means that it only removes something, which no lock refuses. If it GoesBack, a lock refuses only what
 	// the edge cannot block.
 	IsRemoval, GoesBack bool
-	// IsFromFiles means that it has all that the holder is meant to serve, so none of its own locks may be left blocking.
+	// IsFromFiles means that it has all that the holder is meant to serve, so none of its own locks may be left
+	// blocking.
 	IsFromFiles bool
 }
 
@@ -228,7 +229,8 @@ func (j *judgement) waitsForCheck(lock cluster.Lock, w way) bool {
 	return slices.ContainsFunc(j.had.locks, func(other *knownLock) bool {
 		isThere := other.Class == lock.Class && other.Host == lock.Host && other.Rule != "" &&
 			j.after.index.Rule(other.Rule).Covers(w.route.Host, w.route.Path, true)
-		return (isThere || keyOf(other.holder, lock) == other.key()) && w.route.Route.Router.Priority < other.Priority &&
+		return (isThere || keyOf(other.holder, lock) == other.key()) &&
+			w.route.Route.Router.Priority < other.Priority &&
 			j.after.find(other.Owner) == nil && j.MayReturn(other.Owner)
 	})
 }

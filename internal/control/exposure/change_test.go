@@ -234,14 +234,16 @@ var changes = []change{
 		" traefik.http.routers.o.rule=Host(`a.test`) traefik.http.routers.o.middlewares=x" +
 		" traefik.http.middlewares.x.redirectscheme.scheme=https", ""},
 	{"a router for another's balancer", "adm" + balancer + host + login,
-		"adm" + balancer + host + login + "; web traefik.http.routers.o.rule=Host(`b.test`) traefik.http.routers.o.service=s",
+		"adm" + balancer + host + login + "; web traefik.http.routers.o.rule=Host(`b.test`)" +
+			" traefik.http.routers.o.service=s",
 		"refused b.test"},
 	{"a second host past /admin's login", "web" + site + admin + login, "web" + site + ",b.test" + admin + login,
 		"refused b.test"},
 	{"a host that it covers", "web" + site + admin + login,
 		"web" + site + ",b.test" + router + "Host(`a.test`,`b.test`)&&PathPrefix(`/admin`)" + login, ""},
 	{"a host that has only another path's login", "web" + site + admin + login,
-		"web" + site + ",b.test" + admin + login + " traefik.http.routers.o.rule=Host(`b.test`)&&PathPrefix(`/metrics`)" +
+		"web" + site + ",b.test" + admin + login +
+			" traefik.http.routers.o.rule=Host(`b.test`)&&PathPrefix(`/metrics`)" +
 			" traefik.http.routers.o.tls=true traefik.http.routers.o.middlewares=m", "refused a.test; refused b.test"},
 	{"a host with a router of its own for it", "web" + site + admin + login,
 		"web" + site + ",b.test" + admin + login + " traefik.http.routers.o.rule=Host(`b.test`)&&PathPrefix(`/admin`)" +
@@ -311,7 +313,8 @@ func TestACheckWithoutEffectIsRefused(t *testing.T) {
 	const plainLogin = " traefik.http.routers.r.rule=Host(`a.test`)" + login
 	for services, want := range map[string]string{
 		"web" + site + plainLogin: "refused a.test",
-		"web" + admin + login + exception + "PathPrefix(`/`)||Host(`a-longer-rule.a.test`)": "refused a-longer-rule.a.test; " +
+		"web" + admin + login + exception + "PathPrefix(`/`)||Host(`a-longer-rule.a.test`)": "refused " +
+			"a-longer-rule.a.test; " +
 			"refused a.test/admin",
 		"web 8085:80" + host + login:            "refused 8085/tcp",
 		"web 8085:80" + site + signIn:           "refused 8085/tcp",

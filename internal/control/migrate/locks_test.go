@@ -36,9 +36,11 @@ func TestWhatWasClosedBecomesLocks(t *testing.T) {
 		Routes:  []cluster.ClosedRoute{{Router: "r", Rule: adminRule, WiderService: "shop_web"}},
 	}}})
 	s.Put(&cluster.Stack{
-		ID:            "wiki",
-		Former:        []cluster.FormerService{guarded("wiki_web", "Host(`wiki.test`)", swarm.PortConfig{PublishedPort: 81, TargetPort: 80})},
-		LoopbackPorts: []cluster.LoopbackPort{{ServicePort: cluster.ServicePort{Service: "wiki_db", Target: 5432}, Published: 5432}},
+		ID: "wiki",
+		Former: []cluster.FormerService{guarded("wiki_web", "Host(`wiki.test`)",
+			swarm.PortConfig{PublishedPort: 81, TargetPort: 80})},
+		LoopbackPorts: []cluster.LoopbackPort{{ServicePort: cluster.ServicePort{Service: "wiki_db", Target: 5432},
+			Published: 5432}},
 	})
 	for name, rule := range map[string]string{
 		"shop_web":  "Host(`shop.test`)",

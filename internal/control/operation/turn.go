@@ -65,7 +65,8 @@ func Look(snap *store.Snapshot, op *cluster.Operation, now time.Time) Turn {
 	return t
 }
 
-// goOn returns the turn with the steps that are due. Only its node can delete a volume, so the operation waits for that.
+// goOn returns the turn with the steps that are due. Only its node can delete a volume, so the operation waits for
+// that.
 func (t Turn) goOn(next []cluster.OperationStep) Turn {
 	if len(next) > 0 && next[0].Object == cluster.KindVolume {
 		t.Deletion, t.WaitsFor = &next[0], "volume "+next[0].Name+" is being deleted on "+next[0].Node
@@ -194,8 +195,9 @@ func (p progress) awaitDependencies(op *cluster.Operation, started serviceSet, n
 		return t
 	}
 
-	// A request waits in a proxy while the backends start, and would not outlast the proxy's own restart. This wait ends
-	// when such requests would, because a backend may need a later service to get ready. The last wait reports a failure.
+	// A request waits in a proxy while the backends start, and would not outlast the proxy's own restart. This wait
+	// ends when such requests would, because a backend may need a later service to get ready. The last wait reports a
+	// failure.
 	giveUpAt := op.MovedAt.Add(min(patience, op.Timeout))
 	if t := p.awaitAll(backends); t.Failure == "" && p.Now.Before(giveUpAt) {
 		t.ChangesAt = order.Earliest(t.ChangesAt, giveUpAt)

@@ -69,7 +69,8 @@ func (p *planner) planVolumeRemoval() (steps []cluster.OperationStep) {
 		case n.Status.State != swarm.NodeStateReady:
 			p.find(check.DownNode, shoalapi.Remedy{}, "node %s is %s and keeps its volumes", host, n.Status.State)
 		case !n.HasAnswered:
-			p.find(check.UnreachableVolume, shoalapi.Remedy{Text: "Try again."}, "node %s has not listed its volumes", host)
+			p.find(check.UnreachableVolume, shoalapi.Remedy{Text: "Try again."}, "node %s has not listed its volumes",
+				host)
 		}
 
 		for _, v := range n.Volumes {

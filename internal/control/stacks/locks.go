@@ -75,9 +75,9 @@ func (s *submission) bindNewDatabases(ctx context.Context, before *store.Snapsho
 			switch {
 			case !cluster.IsComposeMode(spec.Labels) || isKnown[address] || namesAddress:
 			case exposure.BindToLoopback(spec, p):
-				s.report(check.KeptAddress, "%s publishes %s's port %s only on 127.0.0.1: to open it, list its clients "+
-					"in the label %s, and deploy with --unlock %[3]s", spec.Name, program, address,
-					cluster.LabelPublishFrom)
+				s.report(check.KeptAddress, "%s publishes %s's port %s only on 127.0.0.1: to open it, "+
+					"list its clients in the label %s, and deploy with --unlock %[3]s",
+					spec.Name, program, address, cluster.LabelPublishFrom)
 			default:
 				return refusal("%s would publish %s's port %d to everybody: give the port a number on the nodes, "+
 					"or list its clients in the label %s", spec.Name, program, p.TargetPort, cluster.LabelPublishFrom)
@@ -152,7 +152,8 @@ func (d draft) storeLocksBeforeUndo(stack string, undo []*cluster.ServiceChange)
 	if len(blocked) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("The earlier version lacks the check of %s, which responds with 503. To open it, run: %s",
+	return []string{fmt.Sprintf("The earlier version lacks the check of %s, which responds with 503. "+
+		"To open it, run: %s",
 		text.List(blocked), shoalapi.FormatUnlockCommand(stack, blocked...))}
 }
 

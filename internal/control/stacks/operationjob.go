@@ -21,8 +21,8 @@ const (
 	// A kill gets killTimeout, and at most maxKills are under way. The next round repeats one that has failed.
 	killTimeout = 2 * time.Second
 	maxKills    = 16
-	// A volume is in use until its node has removed the stopped containers, and a new leader reaches no node at first. So
-	// a deletion that fails is repeated every releaseInterval, for up to releaseTimeout.
+	// A volume is in use until its node has removed the stopped containers, and a new leader reaches no node at first.
+	// So a deletion that fails is repeated every releaseInterval, for up to releaseTimeout.
 	releaseTimeout  = time.Minute
 	releaseInterval = 250 * time.Millisecond
 )
@@ -116,7 +116,8 @@ func (c *Controller) takeOperationTurn(ctx context.Context, op *cluster.Operatio
 	})
 }
 
-// deleteVolume makes an operation's next step, and records the outcome unless ctx ends. The next leader then repeats it.
+// deleteVolume makes an operation's next step, and records the outcome unless ctx ends. The next leader then repeats
+// it.
 func (c *Controller) deleteVolume(
 	ctx context.Context,
 	records *store.Store,
@@ -168,7 +169,8 @@ func (d draft) recordDeletion(
 
 	op := stored.Clone().(*cluster.Operation)
 	if failure != nil {
-		d.endOperation(op, operation.Turn{Failure: failedTo("remove volume", step.Name+" on "+step.Node, failure).Error()})
+		d.endOperation(op, operation.Turn{Failure: failedTo("remove volume", step.Name+" on "+step.Node,
+			failure).Error()})
 	} else {
 		op.Made, op.MovedAt = op.Made+1, d.m.Store.Now()
 		d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(op)) })

@@ -147,7 +147,8 @@ func (d draft) operate(
 
 	plan.Findings = append(plan.Findings, found...)
 	if d.m.IsFork() {
-		plan.Progress = shoalapi.OperationProgress{HasEnded: true, Made: len(op.Steps()), Failure: strings.Join(failures, "\n")}
+		plan.Progress = shoalapi.OperationProgress{HasEnded: true, Made: len(op.Steps()),
+			Failure: strings.Join(failures, "\n")}
 		return &plan, nil
 	}
 

@@ -149,7 +149,8 @@ func (d draft) advanceOperation(ctx context.Context, id string) error {
 
 // checkAuthor returns an error if an operation's author has lost the role for it.
 func checkAuthor(snap *store.Snapshot, op *cluster.Operation) error {
-	if hasLostRole(snap, &cluster.Rollout{Author: op.Author, BaseIndex: op.BaseIndex, StartedAt: op.CreatedAt}, op.Stack) {
+	if hasLostRole(snap, &cluster.Rollout{Author: op.Author, BaseIndex: op.BaseIndex, StartedAt: op.CreatedAt},
+		op.Stack) {
 		return errors.New("the token or role with which " + op.Author.Name + " began it was revoked")
 	}
 	return nil

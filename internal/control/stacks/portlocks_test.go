@@ -108,7 +108,8 @@ func TestANewDatabasePortIsOnlyForLoopback(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withPublicNodes(t, func(r stackRig) {
 				out := r.submit(part("db", 1, onPostgresPort, tt.option))
-				if isBound := r.service("s_db").Spec.Labels[cluster.LabelPublishAddress] == "127.0.0.1"; isBound != tt.isBound {
+				isBound := r.service("s_db").Spec.Labels[cluster.LabelPublishAddress] == "127.0.0.1"
+				if isBound != tt.isBound {
 					r.Errorf("got the labels %v, want loopback: %t", r.service("s_db").Spec.Labels, tt.isBound)
 				}
 

@@ -108,8 +108,8 @@ func (s *submission) findRestoredData(snap *store.Snapshot, later []cluster.Outc
 	}
 
 	return &shoalapi.PlanFinding{
-		Text: fmt.Sprintf("revision %d has not run since %s got earlier data back. It may fail on that data, or repeat "+
-			"the damage that was undone", s.out.RolledBackTo, text.ListSome(names, 3)),
+		Text: fmt.Sprintf("revision %d has not run since %s got earlier data back. It may fail on that data, "+
+			"or repeat the damage that was undone", s.out.RolledBackTo, text.ListSome(names, 3)),
 		Remedy: s.offerHistory("To choose another revision with --to, see 'shoal stack history " + s.stack + "'"),
 	}
 }
@@ -173,7 +173,8 @@ func (s *submission) findLastingMigration(snap *store.Snapshot) *shoalapi.PlanFi
 		return nil
 	case restore.HasCheckpointOf(snap, s.stack, target):
 		f.Remedy = shoalapi.Remedy{
-			Text:    fmt.Sprintf("To take the data back too: 'shoal stack rollback --with-data --to %d %s'", target, s.stack),
+			Text: fmt.Sprintf("To take the data back too: 'shoal stack rollback --with-data --to %d %s'", target,
+				s.stack),
 			Action:  shoalapi.ActionRollBackWithData,
 			Targets: []string{s.stack},
 		}

@@ -100,7 +100,8 @@ func (s *submission) warnOfSameRelease(snap *store.Snapshot, stack *cluster.Stac
 
 	f := shoalapi.PlanFinding{
 		Code: check.PartialRollback,
-		Text: fmt.Sprintf("revision %d differs from revision %d only in its variables, so the release stays", target, latest),
+		Text: fmt.Sprintf("revision %d differs from revision %d only in its variables, so the release stays", target,
+			latest),
 	}
 	upToTarget := slices.DeleteFunc(listOutcomes(snap, stack), func(o cluster.Outcome) bool { return o.Number > target })
 	if earlier := findRollbackTarget(upToTarget); earlier > 0 {

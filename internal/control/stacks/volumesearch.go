@@ -295,7 +295,9 @@ func (s *submission) mayStartWithout(name string, holders []operation.NodeVolume
 
 		service := &cluster.Service{Service: swarm.Service{Spec: submitted.Spec}}
 		for _, n := range s.volumes.nodes {
-			hasVolume := slices.ContainsFunc(holders, func(holder operation.NodeVolumes) bool { return holder.ID == n.ID })
+			hasVolume := slices.ContainsFunc(holders, func(holder operation.NodeVolumes) bool {
+				return holder.ID == n.ID
+			})
 			if !hasVolume && n.Spec.Availability != swarm.NodeAvailabilityDrain && homes.Suits(n.Node, service) {
 				return true
 			}

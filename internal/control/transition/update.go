@@ -18,7 +18,8 @@ type Request struct {
 	Culprit string
 	// Continues marks a later move of a rollout's change. To Docker's clients, all its moves are one update.
 	Continues bool
-	// IsOperation marks a stop, a start, a restart or the console's scaling, which does not use up the service's way back.
+	// IsOperation marks a stop, a start, a restart or the console's scaling, which does not use up the service's way
+	// back.
 	IsOperation bool
 	// ChangesSpec and ChangesEndpoint say what differs from the old spec once Docker's defaults are filled in.
 	ChangesSpec, ChangesEndpoint bool

@@ -92,7 +92,8 @@ func TestAccess(t *testing.T) {
 			[]string{"a" + borrows + inBlog, "b" + balancer + signsIn + inShop}, servedConsole(), "[b] {true shop }",
 		},
 		"two sign-ins": {
-			[]string{"a" + borrows + signsIn + inBlog, "b" + balancer + signsIn + inShop}, servedConsole(), "two stacks",
+			[]string{"a" + borrows + signsIn + inBlog, "b" + balancer + signsIn + inShop}, servedConsole(),
+			"two stacks",
 		},
 		"an open twin": {
 			[]string{"a shoal.http=a.test" + inBlog, "b shoal.http=a.test" + signsIn + inShop}, servedConsole(),

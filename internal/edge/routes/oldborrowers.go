@@ -59,8 +59,11 @@ func (r *resolver) borrowsInOldRelease(from source, name string) bool {
 
 	edge, exists := store.Get[*cluster.Edge](r.snap, cluster.SingletonID)
 	isClosed := exists && slices.ContainsFunc(edge.ClosedRouters, func(c cluster.ClosedRouter) bool {
-		isBack := slices.ContainsFunc(lenders, func(lender source) bool { return lender.service.Spec.Name == c.Definer })
-		return !isBack && from.asBorrower(name) == cluster.Borrower{Service: c.Service, Router: c.Router, Balancer: c.Balancer}
+		isBack := slices.ContainsFunc(lenders, func(lender source) bool {
+			return lender.service.Spec.Name == c.Definer
+		})
+		return !isBack && from.asBorrower(name) == cluster.Borrower{Service: c.Service, Router: c.Router,
+			Balancer: c.Balancer}
 	})
 
 	stack, exists := store.Get[*cluster.Stack](r.snap, own.Stack)

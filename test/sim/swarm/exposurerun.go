@@ -172,7 +172,8 @@ func readAsDocker(path string) (specs []swarm.ServiceSpec, _ error) {
 		spec := swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{}}
 		spec.Name, spec.Labels = exposure.Stack+"_"+name, keys.Deploy.Labels
 		spec.Labels[cluster.LabelStack], spec.Labels["com.docker.stack.image"] = exposure.Stack, keys.Image
-		spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second / 10, Order: swarm.UpdateOrderStartFirst}
+		spec.UpdateConfig = &swarm.UpdateConfig{Parallelism: 1, Monitor: time.Second / 10,
+			Order: swarm.UpdateOrderStartFirst}
 		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{
 			Image:  keys.Image,
 			Labels: map[string]string{cluster.LabelStack: exposure.Stack},

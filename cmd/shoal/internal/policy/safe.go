@@ -27,8 +27,8 @@ func AddSafeFlag(flags *pflag.FlagSet, choice **bool) {
 	})
 }
 
-// ReportGrant calls grant, which gives somebody the roles, and says which policies their stacks got or lack. choice is
-// the flag's value.
+// ReportGrant calls grant, which assigns the roles, and prints which of their stacks have gained or still lack a
+// policy. choice is the value of --safe-policy.
 func ReportGrant(ctx context.Context, dockerCLI command.Cli, roles []string, choice *bool, grant func() error) error {
 	before, err := fetchAll(ctx, dockerCLI)
 	if err != nil {
@@ -65,7 +65,7 @@ func ReportGrant(ctx context.Context, dockerCLI command.Cli, roles []string, cho
 	return nil
 }
 
-// risks says what the roles that deploy can do without a policy.
+// risks describes what each deploying role can do on a stack without a policy.
 var risks = map[cluster.Role]string{
 	cluster.RoleOperator:  "its tasks may take all memory and CPUs of any node, and connect anywhere",
 	cluster.RolePreviewer: "its tasks and builds may run on any node, including the managers",

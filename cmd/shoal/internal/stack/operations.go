@@ -194,7 +194,8 @@ func (o operator) awaitProgress(ctx context.Context, id string, made int) (now s
 			fmt.Fprintf(o.cli.Err(), "The swarm goes on without this command: see 'shoal status %s'.\n", o.stack)
 			return now, context.Cause(ctx)
 		case errdefs.IsNotFound(err):
-			return now, fmt.Errorf("the swarm no longer knows how this command has ended: see 'shoal status %s'", o.stack)
+			return now, fmt.Errorf("the swarm no longer knows how this command has ended: see 'shoal status %s'",
+				o.stack)
 		case errdefs.IsPermissionDenied(err), errdefs.IsUnauthorized(err), time.Now().After(giveUpAt):
 			return now, fmt.Errorf("%w\nThe swarm may go on without this command: see 'shoal status %s'", err, o.stack)
 		}

@@ -30,7 +30,8 @@ func (v inventory) locks() (view wire.Locks) {
 	}
 
 	add := func(address string, class cluster.LockClass, state shoalapi.LockState, exceptions ...string) {
-		lock := shoalapi.Lock{Address: address, Class: string(class), Stack: "shop", State: state, Exceptions: exceptions}
+		lock := shoalapi.Lock{Address: address, Class: string(class), Stack: "shop", State: state,
+			Exceptions: exceptions}
 		lock.Service = v.service(0).Name
 		view.Locks = append(view.Locks, wire.LockRow{Lock: lock, NeedsAdmin: class == cluster.LockAddress})
 	}
@@ -78,7 +79,8 @@ func testLosses(t *testing.T, s *fakeServer, p *browser.Page) {
 func testLocks(t *testing.T, s *fakeServer, p *browser.Page) {
 	s.update(func(st *state) {
 		remedy := shoalapi.Remedy{Allow: shoalapi.UnlockPrefix + "shop.example.org/admin"}
-		st.preview.Findings = []shoalapi.PlanFinding{{Severity: shoalapi.SeverityRefusal, Text: "no login", Remedy: remedy}}
+		st.preview.Findings = []shoalapi.PlanFinding{{Severity: shoalapi.SeverityRefusal, Text: "no login",
+			Remedy: remedy}}
 	})
 
 	p.Visit("#/stack/shop")
