@@ -142,7 +142,8 @@ func TestCICountsEachTestOnce(t *testing.T) {
 	}
 
 	got, err := exec.CommandContext(t.Context(), "awk", args...).CombinedOutput()
-	if want := "3 passed, 2 failed, 1 skipped\n"; string(got) != want || err != nil {
+	want := "FAIL  p TestRacy\nFAIL  p TestShort\n3 passed, 2 failed, 1 skipped\n"
+	if string(got) != want || err != nil {
 		t.Errorf("got %q and the error %v, want %q", got, err, want)
 	}
 }
