@@ -97,11 +97,11 @@ func TestFailedDeploysKeepFinishedJobs(t *testing.T) {
 	tl.createSwarm(1, 1)
 	p := tl.deployWorker("jobs")
 
-	p.failRelease(takeJob+"; exit 1", "was rolled back", "jobs_data@1")
+	p.failRelease(takeJob+"; exit 1", "was rolled back", "but at most by appended text, which stays")
+	p.failRelease(crashAtStart, "was rolled back", "jobs_data@1")
 	p.failRelease(crashAtStart, "was rolled back", "jobs_data@2")
-	p.failRelease(crashAtStart, "was rolled back", "jobs_data@3")
-	p.failRelease("httpd -p 9100; "+takeJob+"; sleep 2; exit 1", "jobs_worker stays")
+	tl.runOn(1, fmt.Sprintf("grep job %s/_data/log && ! grep crash %[1]s/_data/log", p.volumeDir("")))
 
-	tl.runOn(1, fmt.Sprintf("grep job %s/_data/log && grep job %s/_data/log", p.volumeDir(""), p.volumeDir("@1")))
-	tl.runOn(1, "test ! -e "+p.volumeDir("@2")) // its task had no connection
+	p.failRelease("httpd -p 9100; "+takeJob+"; sleep 2; exit 1", "jobs_worker stays")
+	tl.runOn(1, "test ! -e "+p.volumeDir("@1")) // only the newest replaced data is kept
 }

@@ -166,6 +166,16 @@ func (m *monitor) watchForIdleness(ctx context.Context, t *cluster.Task, age tim
 	})
 }
 
+// noteConnectionAtDeadline reports whether a task that is becoming overdue has an outbound connection.
+func (m *monitor) noteConnectionAtDeadline() {
+	if f := m.runner.currentDiagnosis().finding; f != nil && f.IsOverdue {
+		return
+	}
+
+	outbound, err := m.runner.agent.cfg.Host.ReadOutbound(m.info.State.Pid)
+	m.runner.updateStartup(func(s *cluster.Startup) { s.IsUnconnected = err == nil && !outbound.IsOpen })
+}
+
 // clearIdleness takes back all that watchForIdleness has reported.
 func clearIdleness(s *cluster.Startup) {
 	s.IsIdle, s.IsOnlyConnected, s.IsResting, s.IsCalled = false, false, false, false

@@ -128,7 +128,7 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 	r := m.runner
 	isStarting := cluster.StateBefore(r.state(), swarm.TaskStateRunning)
 	t = r.readSockets(t, m.info)
-	m.watchForRollback(t)
+	r.freeListings(t)
 
 	// Most programs are about to listen at this point, and should not get a connection that nobody has asked for.
 	lacksPort := t.CheckPorts(awaitedPorts(t)) != nil || checkExpectedPorts(t) != nil
@@ -206,6 +206,7 @@ func (m *monitor) checkStarting(ctx context.Context, t *cluster.Task) (stopReaso
 
 	finding = cmp.Or(finding, lateHealthFinding(timeout))
 	if t.IsSpared {
+		m.noteConnectionAtDeadline()
 		finding.IsOverdue = true
 		m.updateFinding(finding)
 		return ""

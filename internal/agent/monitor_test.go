@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/fake"
+	"shoal.dev/shoal/internal/network/sockets"
 )
 
 // newRoutedFixture returns a fixture and an unsaved task "a", whose service deploys safely, has a route to port 3000
@@ -136,6 +137,24 @@ func TestASparedTaskGoesOnWaiting(t *testing.T) {
 		f.sockets.Store("0.0.0.0:22 0.0.0.0:3000")
 		f.wantAfter(time.Second, swarm.TaskStateRunning, "none")
 	})
+}
+
+func TestAnOverdueTaskReportsWhetherItIsConnected(t *testing.T) {
+	for _, isConnected := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f, task := newRoutedFixture(t, "")
+			task.IsSpared = true
+			f.outbound = func() sockets.Outbound { return sockets.Outbound{IsOpen: isConnected} }
+			f.setServiceLabel(cluster.LabelReadyTimeout, "20s")
+			f.startAgent()
+			f.createTasks(task)
+
+			f.wantAfter(22*time.Second, swarm.TaskStateStarting, "not-listening")
+			if got := f.task("a"); !got.Finding.IsOverdue || got.Startup.IsUnconnected == isConnected {
+				t.Errorf("got %+v and %+v, want overdue and IsUnconnected=%t", got.Finding, got.Startup, !isConnected)
+			}
+		})
+	}
 }
 
 func TestSocketsOfARunningTask(t *testing.T) {

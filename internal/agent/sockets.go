@@ -37,8 +37,6 @@ type socketHistory struct {
 	listening []netip.AddrPort
 	changes   int      // how often listening has changed
 	lasting   []uint16 // the result of chooseLastingPorts
-	// mayHaveListened means that some check has found a listener, or could not look for one.
-	mayHaveListened bool
 	// The ports that have accepted a test connection are not connected to again.
 	forwarded []uint16 // see [cluster.Sockets]
 	dualStack []uint16 // those with a socket on :: alone
@@ -128,14 +126,12 @@ func (r *runner) readSockets(t *cluster.Task, info *container.InspectResponse) *
 
 	ports := watchedPorts(t)
 	if len(ports) == 0 && (t.Readiness == nil || !t.Readiness.ReportsSockets) {
-		r.socketHistory.mayHaveListened = true
 		return t
 	}
 
 	// After any other error the process is probably exiting. The test connections show whether it still serves.
 	listening, err := r.agent.cfg.Host.ListSockets(info.State.Pid)
 	if errors.Is(err, errors.ErrUnsupported) {
-		r.socketHistory.mayHaveListened = true
 		return t
 	}
 
@@ -146,7 +142,6 @@ func (r *runner) readSockets(t *cluster.Task, info *container.InspectResponse) *
 // record notes a container's listeners, and returns those that are worth reporting.
 func (h *socketHistory) record(listening []netip.AddrPort, watched []uint16) *cluster.Sockets {
 	listening = slices.DeleteFunc(listening, func(s netip.AddrPort) bool { return s.Addr() == embeddedDNSAddr })
-	h.mayHaveListened = h.mayHaveListened || len(listening) > 0
 	if !slices.Equal(listening, h.listening) {
 		h.listening = listening
 		h.changes++

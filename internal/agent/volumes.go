@@ -22,8 +22,6 @@ type Volumes interface {
 	Claim(ctx context.Context, name string, labels map[string]string, mark string) error
 	// AnnounceStart precedes each start of a task whose writes decide about a rollback. It may take a second.
 	AnnounceStart(ctx context.Context, t *cluster.Task, containerID string)
-	// NoteNoConnection says that an announced container has ended without accepting or opening a connection.
-	NoteNoConnection(containerID string)
 }
 
 // SwarmTime returns the leader's clock.

@@ -189,8 +189,7 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 
 	// Only the daemon that has started the container has seen all commands in it.
 	mayBeEntered := contacts.WasEntered || r.watchedMounts == nil
-	mayHaveWorked := writes.HasConnected && r.socketHistory.mayHaveListened
-	writes.IsUnvisited = contacts.Accepted == 0 && !mayBeEntered && !mayHaveWorked
+	writes.IsUnvisited = contacts.Accepted == 0 && !mayBeEntered
 	return writes
 }
 
@@ -246,19 +245,12 @@ func locateInContainer(m mount.Mount, file string) string {
 	return path.Join(m.Target, inside)
 }
 
-// watchForRollback keeps the evidence that only a rollback needs, and frees it once the revision is live.
-func (m *monitor) watchForRollback(t *cluster.Task) {
+// freeListings frees the evidence that only a rollback needs, once the task's revision is live.
+func (r *runner) freeListings(t *cluster.Task) {
 	if !mayGoBack(t) {
-		for _, watched := range m.runner.watchedMounts {
+		for _, watched := range r.watchedMounts {
 			watched.listing = nil
 		}
-		return
-	}
-
-	// The kernel keeps no trace of a listener, so a worker that crashes between two checks would pass for one that has
-	// never got that far.
-	if !m.runner.socketHistory.mayHaveListened {
-		m.checkAgainIn(max(maxListenBackoff, time.Since(m.startedAt)/50))
 	}
 }
 
@@ -285,10 +277,7 @@ func (r *runner) reportFinalWrites(ctx context.Context, hasExited bool) {
 	if info.State.Status != container.StateCreated {
 		writes = r.scanVolumes(ctx)
 	}
-	writes.IsFinal, writes.HasExited = true, hasExited
-	if r.agent.cfg.Volumes != nil && writes.IsUnvisited && !writes.HasConnected {
-		r.agent.cfg.Volumes.NoteNoConnection(r.containerID)
-	}
+	writes.IsFinal = true
 	r.reportWrites(writes)
 }
 

@@ -49,28 +49,20 @@ func newReleaseFixture(t *testing.T) (*fixture, *cluster.Task) {
 	return f, task
 }
 
-func TestACrashedWorkerThatHasListenedAndConnectedIsNotUnvisited(t *testing.T) {
-	for sockets, want := range map[string]bool{"": true, "0.0.0.0:9100": false, "127.0.0.1:9100": false} {
-		synctest.Test(t, func(t *testing.T) {
-			f, task := newReleaseFixture(t)
-			f.customEngine = connectedEngine{f.eng}
-			f.startAgent()
-			f.createTasks(task)
+func TestACrashedWorkerReportsThatItHasConnected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, task := newReleaseFixture(t)
+		f.customEngine = connectedEngine{f.eng}
+		f.startAgent()
+		f.createTasks(task)
+		settle(time.Second)
 
-			// The listener comes and goes between two of the usual checks.
-			settle(3500 * time.Millisecond)
-			f.sockets.Store(sockets)
-			settle(200 * time.Millisecond)
-			f.sockets.Store("")
-			settle(time.Second)
-
-			f.eng.exit(containerName("a"), container.State{ExitCode: 1})
-			f.waitForState("a", swarm.TaskStateFailed)
-			if got := f.task("a").Writes(); got == nil || !got.HasConnected || got.IsUnvisited != want {
-				t.Errorf("with the listener %q: got %+v, want IsUnvisited to be %t", sockets, got, want)
-			}
-		})
-	}
+		f.eng.exit(containerName("a"), container.State{ExitCode: 1})
+		f.waitForState("a", swarm.TaskStateFailed)
+		if got := f.task("a").Writes(); got == nil || !got.IsFinal || !got.HasConnected {
+			t.Errorf("got %+v, want a last report with the connection", got)
+		}
+	})
 }
 
 // mountingEngine has containers with the given mount.
@@ -132,8 +124,8 @@ func TestAMountedUnixSocketCountsAsAConnection(t *testing.T) {
 
 			f.eng.exit(containerName("a"), container.State{ExitCode: 1})
 			f.waitForState("a", swarm.TaskStateFailed)
-			if got := f.task("a").Writes(); got == nil || got.HasConnected != c.want || got.IsUnvisited == c.want {
-				t.Errorf("with a mount of %s: got %+v, want HasConnected to be %t, and IsUnvisited not", c.name, got, c.want)
+			if got := f.task("a").Writes(); got == nil || got.HasConnected != c.want {
+				t.Errorf("with a mount of %s: got %+v, want HasConnected to be %t", c.name, got, c.want)
 			}
 		})
 	}

@@ -30,6 +30,9 @@ type Startup struct {
 	// IsOnlyConnected means that the task would be idle but for an outbound connection. It may be waiting for an answer,
 	// or merely keep a pool of connections.
 	IsOnlyConnected bool `json:",omitempty"`
+	// IsUnconnected means that the task had no outbound connection when it became overdue, so it was not migrating a
+	// database elsewhere.
+	IsUnconnected bool `json:",omitempty"`
 	// IsResting means that the task is not ready although it listens. For [RestTime] it has used no CPU or disk, has
 	// kept its listeners, and has neither used an outbound connection nor waited on one.
 	IsResting bool `json:",omitempty"`

@@ -19,16 +19,13 @@ type Writes struct {
 	IsFinal bool `json:",omitempty"`
 
 	// IsUnvisited means that the container has accepted no TCP connection, and that nobody has run a command in it or
-	// copied a file into it. It is false if the node cannot tell, and if the container has both listened and opened a
-	// connection, like a worker that has begun to take jobs. Version 0.6.0 does not check the latter.
+	// copied a file into it. It is false if the node cannot tell.
 	IsUnvisited bool `json:",omitempty"`
 	// HasConnected means that the container has opened a TCP connection or has a Unix socket in a mount, over which it
-	// may have fetched work. Version 0.6.0 does not look for the latter.
+	// may have fetched work.
 	HasConnected bool `json:",omitempty"`
 	// HasNotConnected means that the opposite is known. Neither is set if the node cannot tell.
 	HasNotConnected bool `json:",omitempty"`
-	// HasExited means that its program has ended without being stopped by Shoal.
-	HasExited bool `json:",omitempty"`
 }
 
 // WriteCheck is the phase between the failure of a revision and its undo. It finds out whether the tasks that still run

@@ -52,7 +52,7 @@ func ForeseeNoStartCopy(snap *store.Snapshot, s *cluster.Service, servers []*clu
 			why.SeededVolume = shared
 		}
 		return why
-	case slices.ContainsFunc(s.Dependencies(), staysUp): // see mayHaveFinishedJobs
+	case slices.ContainsFunc(s.Dependencies(), staysUp): // see listUnseenWrites
 		return newHindrance("connects", "connect", "to other services")
 	}
 	return Hindrance{}

@@ -1,7 +1,6 @@
 package dataverdict
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -9,16 +8,11 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // This file has the second row. If nobody can have seen what a failed program has written, its volumes get their start
 // copies, which show them as the old task has left them. See ADR 121.
-
-// maxKeptData is how many sets of replaced data that only a user may delete a volume can have before Shoal adds no
-// more by itself. Each is a full copy, and a pipeline can fail many times.
-const maxKeptData = 3
 
 // StartCopy is one service's copy of its volumes from just before its new program started.
 type StartCopy struct {
@@ -143,7 +137,7 @@ func (c Case) findWayToStartCopy(snap *store.Snapshot, runs []run) (way wayToSta
 	}
 	runs = runs[first:]
 
-	written, hasConnected, isUnseen := sumUpUnseenWrites(runs)
+	written, isUnseen := listUnseenWrites(runs)
 	if !isUnseen {
 		return wayToStartCopy{}
 	}
@@ -167,15 +161,7 @@ func (c Case) findWayToStartCopy(snap *store.Snapshot, runs []run) (way wayToSta
 		if i < 0 { // such as a host folder
 			return wayToStartCopy{}
 		}
-
-		volume := startCopy.Volumes[i]
-		if kept := listKeptData(volume); hasConnected && len(kept) >= maxKeptData {
-			return wayToStartCopy{obstacle: fmt.Sprintf("The data of %s was not taken back, because earlier rollbacks "+
-				"and restores have left %s, which may hold writes that exist nowhere else. "+
-				"Save what you need, then remove them with 'shoal --node %s volume rm'.",
-				name, text.ListSome(kept, maxKeptData), homes.Hostname(snap, volume.Home))}
-		}
-		way.changed.Volumes = append(way.changed.Volumes, volume)
+		way.changed.Volumes = append(way.changed.Volumes, startCopy.Volumes[i])
 	}
 
 	for _, r := range runs {
@@ -186,45 +172,26 @@ func (c Case) findWayToStartCopy(snap *store.Snapshot, runs []run) (way wayToSta
 	return way
 }
 
-// sumUpUnseenWrites returns the sorted names of what the runs have written to, and whether one has opened a connection.
-// isUnseen is false once somebody may rely on those writes.
-func sumUpUnseenWrites(runs []run) (written []string, hasConnected, isUnseen bool) {
-	hasCrashed := false
+// listUnseenWrites returns the sorted names of what the runs have written to. isUnseen is false once one of them may
+// have accepted or opened a connection: a visitor or a queue may then rely on those writes.
+func listUnseenWrites(runs []run) (written []string, isUnseen bool) {
 	for _, r := range runs {
 		w := r.Writes()
 		if r.Ended() && (w == nil || !w.IsFinal) {
-			return nil, false, false
+			return nil, false
 		}
 		if w == nil {
 			continue
 		}
-		if !w.IsUnvisited || mayHaveFinishedJobs(r.Task) {
-			return nil, false, false
+		if !w.IsUnvisited || w.HasConnected {
+			return nil, false
 		}
 
 		for _, source := range w.Volumes { // a node reports them as the spec has them
 			written = append(written, template.VolumeName(r.Task, source))
 		}
-		hasCrashed, hasConnected = hasCrashed || w.HasExited, hasConnected || w.HasConnected
 	}
 
-	// A program that Shoal has to stop has had a minute or more, in which it may have done work for other servers.
 	slices.Sort(written)
-	return slices.Compact(written), hasConnected, hasCrashed || !hasConnected
-}
-
-// mayHaveFinishedJobs reports whether a task has got as far as listening, and has opened a connection. Its writes may
-// then be all that is left of jobs from a queue. A node of version 0.6.0 reports such a task as unvisited.
-func mayHaveFinishedJobs(t *cluster.Task) bool {
-	return (t.HasListener() || t.ListensOnlyOnLoopback()) && t.Writes().HasConnected
-}
-
-// listKeptData names the data that rollbacks and restores have set aside on a volume's node until a user removes it.
-func listKeptData(v *cluster.Volume) (names []string) {
-	for _, f := range v.Former {
-		if f.Node == v.Home && !f.HandedOver && !f.Lost && !f.IsUnvisited {
-			names = append(names, fmt.Sprintf("%s@%d", v.Name, f.Epoch))
-		}
-	}
-	return names
+	return slices.Compact(written), true
 }

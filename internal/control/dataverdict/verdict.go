@@ -142,6 +142,13 @@ func MayUpgradeData(stack *cluster.Stack, serviceID string, before, after *swarm
 		compareProgram(stack, serviceID, before, &after.TaskTemplate) == cluster.NewCode
 }
 
+// HasOtherData reports whether the spec after writes to a volume or host folder that before lacks. before may be nil.
+func HasOtherData(before, after *swarm.ServiceSpec) bool {
+	return slices.ContainsFunc(listSources(after, cluster.HoldsData), func(source string) bool {
+		return before == nil || !slices.Contains(listSources(before, cluster.HoldsData), source)
+	})
+}
+
 // NeedsEvidence reports whether a task runs a changed program or a migration in a revision that has not gone live, and
 // may reach data. Its node must then report its writes. stack may be nil.
 func NeedsEvidence(stack *cluster.Stack, s *cluster.Service, t *cluster.Task) bool {

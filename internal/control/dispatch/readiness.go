@@ -221,7 +221,6 @@ func limitWrites(w *cluster.Writes) *cluster.Writes {
 		IsFinal:         w.IsFinal,
 		IsUnvisited:     w.IsUnvisited,
 		HasConnected:    w.HasConnected,
-		HasExited:       w.HasExited,
 	}
 	for _, source := range w.Volumes {
 		if len(source) > maxSourceLength {

@@ -67,10 +67,10 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Trouble {
 			cause := cmp.Or(t.Finding, &cluster.Finding{Message: "has not passed its health check"})
 			return v.Fail(c.Name, cause.Message+"; it has been idle for at least a minute")
 		case !isOverdue(t), !v.hasPassed(t.CreatedAt.Add(timeout)): // this revision may have raised the timeout
-		case t.HasListener(): // a program opens its port after its migrations
+		case t.Startup.IsUnconnected, t.HasListener(), v.listensElsewhere(t): // a port opens after the migrations
 			return v.Fail(c.Name, t.Finding.Message)
 		default:
-			return failedBy(c.Name, t.Finding.Message) // going back would kill what may be a migration
+			return failedBy(c.Name, t.Finding.Message) // going back would kill what may be migrating a database
 		}
 	}
 

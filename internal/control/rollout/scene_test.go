@@ -129,6 +129,12 @@ func (s *scene) do(command string) (err error) {
 			t.Startup.IsOnlyConnected, t.Sockets = true, parseSockets(args[1:])
 			t.Finding = t.CheckPorts(nil, []uint16{80})
 		})
+	case "overdue", "overdue-connected":
+		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
+			t.Startup.IsUnconnected, t.Sockets = verb == "overdue", parseSockets(args[1:])
+			t.Finding = t.CheckPorts(nil, []uint16{80})
+			t.Finding.IsOverdue = true
+		})
 	case "resting", "called", "missed":
 		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
 			t.Startup.IsResting, t.Startup.HasMissedPorts = verb != "missed", verb == "missed"
@@ -246,6 +252,11 @@ func (s *scene) applySettings(spec *swarm.ServiceSpec, settings []string) {
 			spec.EndpointSpec = &swarm.EndpointSpec{}
 		case "volume":
 			container.Mounts = []mount.Mount{volumeMount(value)}
+		case "other-volume":
+			container.Mounts = []mount.Mount{volumeMount("")}
+			container.Mounts[0].Source = "other"
+		case "set":
+			container.Env = append(container.Env, value+"=1")
 		case "hook":
 			hooks := cluster.FormatHooks([]cluster.Hook{{Command: []string{"migrate"}}})
 			container.Labels = map[string]string{cluster.LabelPreStart: hooks}

@@ -121,13 +121,16 @@ func describe(snap *store.Snapshot) (lines []string) {
 func describeOutcome(o *cluster.Outcome) string {
 	parts := []string{fmt.Sprintf("revision %d: %s", o.Number, o.State)}
 	if o.Reason != "" {
-		parts = append(parts, "because "+o.Reason)
+		parts = append(parts, "because "+strings.ReplaceAll(o.Reason, "\n", "; "))
 	}
 	if o.WentBack {
 		parts = append(parts, "went back")
 	}
 
 	for _, name := range o.Stayed {
+		if slices.Contains(o.Working, name) {
+			name += " works and"
+		}
 		parts = append(parts, name+" stayed")
 	}
 	for _, file := range o.ChangedFiles {

@@ -12,14 +12,22 @@ import (
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
+
+// maxNamedVariables keeps the reason of a failure within its limit.
+const maxNamedVariables = 20
 
 // UndoPlan is what follows the failure of a revision.
 type UndoPlan struct {
 	Changes []*cluster.ServiceChange
 	// Stayed names the services that would go back, but have data which an old program may not read.
 	Stayed []string
+	// Working names those of Stayed that stay because they work; see [View.listWorking].
+	Working []string
+	// Variables has a sentence for each service that has served with variables that go back.
+	Variables []string
 	// ChangedFiles holds some of the files that those services have changed.
 	ChangedFiles []string
 	// Obstacles explains what cannot go back by itself, where the cause is on a node or in a shared seeded volume.
@@ -100,7 +108,7 @@ func (v *View) planUndo(t *Trouble, bound map[string]string) (plan UndoPlan) {
 		return !c.Returns || c.Progress != cluster.ChangeMade || v.services[c.Name] != nil
 	})
 
-	changes := v.listChangesToUndo(pruned)
+	changes, working := v.listChangesToUndo(pruned), v.listWorking(t)
 	heirs := v.judgeHeirs(changes, pruned)
 	pruned = slices.DeleteFunc(pruned, func(p *cluster.ServiceChange) bool {
 		return slices.ContainsFunc(changes, func(c *cluster.ServiceChange) bool {
@@ -134,6 +142,9 @@ func (v *View) planUndo(t *Trouble, bound map[string]string) (plan UndoPlan) {
 			*TaskCount(way.To) = 0 // the next deploy would keep the rejected image
 		case c.IsAwaited, cluster.IsJob(&s.Spec) && !cluster.Scheduled(&s.Spec): // the earlier spec would run again
 			continue
+		case slices.Contains(working, c.Name):
+			plan.Stayed, plan.Working = append(plan.Stayed, c.Name), append(plan.Working, c.Name)
+			continue
 		case plan.addVerdict(c.Name, v.judgeData(c, c.Before)):
 			continue
 		case slices.Contains(v.stack.Latest().Stayed, c.Name) && c.Before != nil && HasTemplate(s, c.Before):
@@ -153,6 +164,10 @@ func (v *View) planUndo(t *Trouble, bound map[string]string) (plan UndoPlan) {
 
 		back, kept := way.Spec(s)
 		plan.Changes = append(plan.Changes, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: back})
+		if names := listChangedVariables(&s.Spec, back); c.Name != t.Service && len(names) > 0 && v.hasServed(c) {
+			plan.Variables = append(plan.Variables, fmt.Sprintf("In %s, the rollback also undoes the change of %s.",
+				c.Name, text.ListSome(names, maxNamedVariables)))
+		}
 		for _, restriction := range kept {
 			plan.KeptRestrictions = append(plan.KeptRestrictions, restriction+" of "+c.Name)
 		}

@@ -69,6 +69,9 @@ func (d draft) takeTurn(ctx context.Context, stack *cluster.Stack, view *rollout
 
 	snap := d.snapshot()
 	t := cmp.Or(findSuccessor(snap, stack), view.Trouble(), view.FindChangedAccess(), findRevocation(snap, stack, view))
+	if t != nil && view.AwaitsOtherServices(t) {
+		return false
+	}
 	if t != nil {
 		d.stop(stack, view, t)
 		return true
@@ -134,7 +137,8 @@ func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *
 		return true
 	case view.State() == cluster.RevisionLive:
 		d.recordChangedServices(stack)
-		o.State, o.WasLive, o.Stayed, o.Connected, stack.Rollout = cluster.RevisionLive, true, nil, nil, nil
+		o.State, o.WasLive, stack.Rollout = cluster.RevisionLive, true, nil
+		o.Stayed, o.Working, o.Connected = nil, nil, nil
 	default:
 		o.State = view.State()
 	}
@@ -345,7 +349,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 
 	undo := view.Undo(t)
 	blocked := d.storeLocksBeforeUndo(stack.ID, undo.Changes)
-	reason := strings.Join(slices.Concat([]string{t.Reason}, undo.Obstacles, blocked), "\n")
+	reason := strings.Join(slices.Concat([]string{t.Reason}, undo.Obstacles, blocked, undo.Variables), "\n")
 	d.withdraw(stack, func(s *cluster.Service) bool { return s.Spec.Name == t.Service })
 	for _, s := range d.snapshot().StackServices(stack.ID) {
 		if s.Held != nil {
@@ -360,6 +364,9 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 		return goesBack || slices.Contains(undo.Stayed, name)
 	})
 	r.Undo, o.Stayed = undo.Changes, slices.Concat(stayedBefore, undo.Stayed)
+	o.Working = addSorted(slices.DeleteFunc(slices.Clone(o.Working), func(name string) bool {
+		return !slices.Contains(stayedBefore, name)
+	}), undo.Working...)
 	o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
 	o.SetAside = undo.SetAside
 	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)]
@@ -369,7 +376,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 	if t.State == cluster.RevisionFailed {
 		d.recordEvidence(stack)
 	}
-	if len(o.Stayed) > 0 {
+	if len(o.Stayed) > len(o.Working) {
 		o.OtherWriters = dataverdict.ListOtherWriters(d.snapshot(), stack)
 	}
 	if len(r.Undo) > 0 {

@@ -24,8 +24,6 @@ type unvisitedCrash struct {
 	copyReport  cluster.CheckpointReport
 	isProtected bool
 	restoreErr  string
-	// former is the data that each volume has set aside before, apart from its node.
-	former []cluster.FormerHome
 }
 
 // release deploys two versions of a service with two volumes, and lets the node answer until the second has failed.
@@ -54,10 +52,6 @@ func (c unvisitedCrash) release(r stackRig) {
 			report.Checkpoints = slices.Clone(report.Checkpoints[:1])
 			c.copyReport.ID, c.copyReport.At = v.Checkpoints[len(v.Checkpoints)-1].ID, r.Store.Now()
 			report.Checkpoints = append(report.Checkpoints, c.copyReport)
-			for _, f := range c.former {
-				f.Node = v.Home
-				v.Former, report.Aside = append(v.Former, f), append(report.Aside, cluster.AsideData{Epoch: f.Epoch})
-			}
 			v.Reports = map[string]cluster.VolumeReport{v.Home: report}
 		})
 	}
@@ -104,12 +98,9 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 		"nobody has reached it":         {func(*crash) {}, true},
 		"its volume is named by slot":   {nameBy("s_web.{{.Task.Slot}}.logs"), true}, // like an unnamed VOLUME
 		"its volume has its name":       {nameBy("{{.Service.Name}}.{{ .Task.Slot }}.logs"), true},
-		"it has asked its database":     {func(c *crash) { c.writes.HasConnected = true }, true},
-		"Shoal has stopped it":          {func(c *crash) { c.writes.HasExited = false }, true},
-		"it may have worked for others": {func(c *crash) { c.writes.HasExited, c.writes.HasConnected = false, true }, false},
+		"it may have worked for others": {func(c *crash) { c.writes.HasConnected = true }, false},
 		"it has only listened":          {listen("0.0.0.0:80", false), true},
 		"it has listened and connected": {listen("0.0.0.0:80", true), false},
-		"it has done so on loopback":    {listen("127.0.0.1:80", true), false},
 		"it has had a visitor":          {func(c *crash) { c.writes.IsUnvisited = false }, false},
 		"it has written a host folder":  {func(c *crash) { c.writes.Volumes = []string{"s_logs", "/srv"} }, false},
 		"the old task was no server":    {func(c *crash) { c.oldListens = false }, false},
@@ -121,7 +112,7 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 		withStallingTasks(t, name, func(r stackRig) {
 			crash := crash{logsSource: "s_logs", logsName: "s_logs", oldListens: true}
 			crash.writes.Volumes = []string{"s_logs"}
-			crash.writes.IsFinal, crash.writes.IsUnvisited, crash.writes.HasExited = true, true, true
+			crash.writes.IsFinal, crash.writes.IsUnvisited = true, true
 			c.change(&crash)
 			crash.release(r)
 
@@ -139,38 +130,11 @@ func TestUnvisitedReleaseGoesBackWithItsData(t *testing.T) {
 			if !slices.Equal(o.SetAside, []string{logs.Name + "@1"}) || uploads.Epoch != 1 {
 				r.Errorf("got %+v and the volumes %+v and %+v, want only the logs replaced", o, logs, uploads)
 			}
-			if mayExpire := logs.Former[0].IsUnvisited; mayExpire == crash.writes.HasConnected {
-				r.Errorf("got %+v, want the data to expire only if the task had no connection", logs.Former)
+			if !logs.Former[0].IsUnvisited {
+				r.Errorf("got %+v, want the replaced data to expire", logs.Former)
 			}
 			if len(logs.Checkpoints) != 1 {
 				r.Errorf("got the checkpoints %+v, want only that from before the deploy", logs.Checkpoints)
-			}
-		})
-	}
-}
-
-func TestRollbacksSetAsideOnlySoMuchData(t *testing.T) {
-	kept := cluster.FormerHome{}
-	for name, c := range map[string]struct {
-		former       []cluster.FormerHome
-		hasConnected bool
-		goesBack     bool
-	}{
-		"two sets are kept":          {[]cluster.FormerHome{kept, kept, {IsUnvisited: true}, {Lost: true}}, true, true},
-		"three sets are kept":        {[]cluster.FormerHome{kept, kept, kept}, true, false},
-		"the task had no connection": {[]cluster.FormerHome{kept, kept, kept}, false, true},
-	} {
-		withStallingTasks(t, name, func(r stackRig) {
-			crash := unvisitedCrash{logsSource: "s_logs", logsName: "s_logs", oldListens: true}
-			crash.former, crash.writes.HasConnected = c.former, c.hasConnected
-			crash.writes.Volumes = []string{"s_logs"}
-			crash.writes.IsFinal, crash.writes.IsUnvisited, crash.writes.HasExited = true, true, true
-			crash.release(r)
-
-			if c.goesBack {
-				r.wantFailure("1=live 2=failed", "the cause")
-			} else {
-				r.wantFailure("1=superseded 2=failed", "may hold writes that exist nowhere else")
 			}
 		})
 	}

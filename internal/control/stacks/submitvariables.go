@@ -91,8 +91,8 @@ func (d draft) keepVariablesUndo(sub *submission) {
 	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
 }
 
-// settleVariables takes back the variables of a revision that is rolled back automatically. If the revision ends in any
-// other way, it forgets the earlier values.
+// settleVariables takes back the variables of a revision that is rolled back automatically, unless a service goes on
+// working with them. If the revision ends in any other way, it forgets the earlier values.
 func (d draft) settleVariables(stack *cluster.Stack) {
 	record := cluster.ShallowCopy(d.snapshot().Variables(stack.ID, false))
 	if record.Undo == nil {
@@ -101,7 +101,7 @@ func (d draft) settleVariables(stack *cluster.Stack) {
 
 	switch latest := stack.Latest(); {
 	case latest.ID != record.Undo.Revision: // a later revision has been made with the new values
-	case latest.WentBack:
+	case latest.WentBack && len(latest.Working) == 0:
 		record.Unaccepted = revertAuthors(record)
 		record.VariableSet = record.Revert(*record.Undo)
 	case stack.IsRollingOut():

@@ -286,7 +286,7 @@ func TestUndoTakesWhatAnAutomaticRollbackHasSetAside(t *testing.T) {
 	withStallingTasks(t, "a log", func(r stackRig) {
 		crash := unvisitedCrash{logsSource: "s_logs", logsName: "s_logs", oldListens: true}
 		crash.writes.Volumes = []string{"s_logs"}
-		crash.writes.IsFinal, crash.writes.IsUnvisited, crash.writes.HasExited = true, true, true
+		crash.writes.IsFinal, crash.writes.IsUnvisited = true, true
 		crash.release(r)
 		r.wantTimeline("1", "checkpoint: data of revision 1", "2",
 			"s_logs@1: data of revision 2, set aside by an automatic rollback")

@@ -131,7 +131,7 @@ var publicFields = map[string]string{
 	"shoalapi.StackService": "Name ID Verdict State Reason Findings EarlyFindings IsDown WaitsFor Revision Ports " +
 		"Steps Canary RequiresSignIn HasOpenPaths Outage BlockedRoutes",
 	"shoalapi.Outage": "Length Patience",
-	"cluster.Outcome": "Number ID Origin State Service WentBack Stayed Migrated WasLive WasWritten " +
+	"cluster.Outcome": "Number ID Origin State Service WentBack Stayed Working Migrated WasLive WasWritten " +
 		"KeptRestrictions SetAside Connected LeftDataAlone OtherWriters",
 
 	"shoalapi.Preview": "Preview Status URLs EndsAt Login Public",

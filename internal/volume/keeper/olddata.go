@@ -153,7 +153,7 @@ func (d *oldData) describeAside(ctx context.Context, v volume.Info) dataVersion 
 	version := dataVersion{aside: v}
 	version.isBeingRestored = move != nil && move.Source == cluster.SourceAside && move.AsideEpoch == v.Epoch
 
-	// The cluster state is not enough: managers of version 0.6.0 also mark the data of tasks that took jobs from a queue.
+	// The record is not enough: those of version 0.6.0 also mark the data of tasks that took jobs from a queue.
 	isUnvisited := func(f cluster.FormerHome) bool { return f.IsUnvisited && f.Node == d.orders.Node && f.Epoch == v.Epoch }
 	switch {
 	case !v.HandedOver.IsZero():

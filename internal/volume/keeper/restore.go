@@ -111,7 +111,7 @@ func (s *volumeState) withRestoreDir(use func(dir string) error) error {
 
 // restoreCheckpoint fills the locked copy from a checkpoint. The checkpoint stays, so that a restore can be repeated.
 func (t *moveTarget) restoreCheckpoint(ctx context.Context, id string) error {
-	t.state.hadNoConnection.Store(t.keeper.hasSeenNoConnection(id))
+	t.state.hadNoConnection.Store(t.keeper.isStartCopy(id))
 
 	version, source := t.state.readCheckpoint(id), t.state.checkpointSource(id, t.ownIndexDir())
 	if _, err := os.Lstat(source.Dir); version == nil || err != nil {

@@ -39,7 +39,6 @@ type startCopy struct {
 	mu         sync.Mutex
 	firstTask  string
 	expected   map[string]bool      // the announced containers
-	mayConnect map[string]bool      // those of them that are not known to have ended without a connection
 	hasMounted map[volumeMount]bool // nil until the last pass
 }
 
@@ -58,7 +57,7 @@ func (k *Keeper) updateStartCopiesLocked() {
 			if s == nil {
 				s = &startCopy{service: c.BeforeStartOf, isDue: make(chan struct{}), isSpoiled: make(chan struct{}, 1)}
 				s.delay, s.endDelay = context.WithCancelCause(context.Background())
-				s.expected, s.mayConnect = map[string]bool{}, map[string]bool{}
+				s.expected = map[string]bool{}
 			}
 			next[c.ID] = s
 		}
@@ -94,38 +93,18 @@ func (s *startCopy) announce(task, container string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.expected[container], s.mayConnect[container] = true, true
+	s.expected[container] = true
 	if s.firstTask == "" {
 		s.firstTask = task
 		close(s.isDue)
 	}
 }
 
-// NoteNoConnection records that an announced container has ended without accepting or opening a connection.
-func (k *Keeper) NoteNoConnection(containerID string) {
+// isStartCopy reports whether a checkpoint of this node is a start copy.
+func (k *Keeper) isStartCopy(checkpointID string) bool {
 	k.mu.Lock()
-	copies := k.startCopies
-	k.mu.Unlock()
-
-	for _, s := range copies {
-		s.mu.Lock()
-		delete(s.mayConnect, containerID)
-		s.mu.Unlock()
-	}
-}
-
-// hasSeenNoConnection reports whether a checkpoint is a start copy, and no task since has had a connection.
-func (k *Keeper) hasSeenNoConnection(checkpointID string) bool {
-	k.mu.Lock()
-	s := k.startCopies[checkpointID]
-	k.mu.Unlock()
-	if s == nil {
-		return false
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.firstTask != "" && len(s.mayConnect) == 0
+	defer k.mu.Unlock()
+	return k.startCopies[checkpointID] != nil
 }
 
 // noteMount spoils the copy unless the mount belongs to an announced start. A second mount by the same container comes

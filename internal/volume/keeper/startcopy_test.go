@@ -94,9 +94,8 @@ func TestStartCopyIsGivenUp(t *testing.T) {
 	})
 }
 
-// rollBackRelease runs a new task, and restores its start copy. As in version 0.6.0, the record calls the replaced data
-// unvisited whether or not the task has had a connection.
-func (s *testSwarm) rollBackRelease(id string, hasConnected bool) {
+// rollBackRelease runs a new task, and restores its start copy.
+func (s *testSwarm) rollBackRelease(id string) {
 	s.update(func(v *cluster.Volume) {
 		v.Checkpoints = []cluster.Checkpoint{{ID: id, Node: "a", BeforeStartOf: "web"}}
 	})
@@ -105,9 +104,6 @@ func (s *testSwarm) rollBackRelease(id string, hasConnected bool) {
 	task.ID, task.ServiceID = id, "web"
 	s.a.keeper.AnnounceStart(s.t.Context(), task, id)
 	s.a.write("db", id)
-	if !hasConnected {
-		s.a.keeper.NoteNoConnection(id)
-	}
 	s.a.waitReport("the start copy is complete", func(r report) bool { return r.Checkpoint(id).IsComplete() })
 
 	move := cluster.VolumeMove{ID: id, To: "a", Source: cluster.SourceCheckpoint, Step: cluster.StepCopying}
@@ -132,8 +128,8 @@ func (n *testNode) waitAside(names ...string) {
 
 func TestDataOfATaskWithoutConnectionsIsKeptOnceAndForADay(t *testing.T) {
 	s := newPatientSwarm(t)
-	s.rollBackRelease("first", false)
-	s.rollBackRelease("second", false)
+	s.rollBackRelease("first")
+	s.rollBackRelease("second")
 
 	s.a.waitAside("db@2")
 
@@ -147,13 +143,20 @@ func TestDataOfATaskWithoutConnectionsIsKeptOnceAndForADay(t *testing.T) {
 
 func TestSetAsideDataThatMayHoldWorkIsNeverDeleted(t *testing.T) {
 	for name, setAside := range map[string]func(*testSwarm){
-		"the task has connected": func(s *testSwarm) { s.rollBackRelease("first", true) },
+		"only the record calls it unvisited, as in version 0.6.0": func(s *testSwarm) {
+			s.rollBackRelease("first")
+			aside, err := s.a.keeper.store.Describe("db@1")
+			stamp := aside.Stamp
+			stamp.IsUnconnected = false
+			must(s.t, err, s.a.keeper.store.SetStamp(aside, stamp))
+			s.a.start()
+		},
 		"a user has mounted it": func(s *testSwarm) {
-			s.rollBackRelease("first", false)
+			s.rollBackRelease("first")
 			must(s.t, s.a.run("plain", "db@1"), s.a.Stop(s.t.Context(), "plain", engine.StopOptions{}))
 		},
 		"a disk is mounted in it": func(s *testSwarm) {
-			s.rollBackRelease("first", false)
+			s.rollBackRelease("first")
 			_, disk := s.a.mountDisk("db@1/_data/wal")
 			s.t.Cleanup(disk.WantIntact)
 		},
@@ -161,7 +164,7 @@ func TestSetAsideDataThatMayHoldWorkIsNeverDeleted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newPatientSwarm(t)
 			setAside(s)
-			s.rollBackRelease("second", false)
+			s.rollBackRelease("second")
 			s.a.wantContent("db@1", "first")
 
 			s.ahead.Add(int64(keepTime))

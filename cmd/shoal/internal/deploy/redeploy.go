@@ -99,6 +99,8 @@ func (s Submitted) DescribeFailedEdit(ctx context.Context) string {
 	switch outcome := deployed.FindOutcome(stack, s.ID); {
 	case err != nil || !outcome.State.HasEnded() && !outcome.WentBack:
 		return "The change of variables stays stored, unless the revision is rolled back."
+	case len(outcome.Working) > 0:
+		return "The change of variables stays stored, because a service that works may use it."
 	case outcome.WentBack && len(outcome.Stayed) > 0:
 		return "The change of variables was undone too, unless it chooses an image that stays."
 	case outcome.WentBack:

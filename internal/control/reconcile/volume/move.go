@@ -261,6 +261,7 @@ func (b *planBuilder) abortMove(m *move, cause error) {
 // conflict with a plan that takes them back because their node has returned.
 func (b *planBuilder) commitChanges(m *move) []store.Change {
 	changes := b.editAll(m, func(v *cluster.Volume) {
+		_, isStartCopy := v.FindStartCopy(m.Checkpoint)
 		v.Former = append(v.Former, cluster.FormerHome{
 			Node:       v.Home,
 			Epoch:      v.Epoch,
@@ -268,7 +269,7 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 			StoppedAt:  m.Since,
 			Lost:       !homes.IsUpFor(b.snap, v.Home, v.ID) || m.Source == cluster.SourceCopy && !m.Requested,
 
-			IsUnvisited: b.replacesUnconnectedWrites(m, v),
+			IsUnvisited: isStartCopy,
 			SetAside:    b.describeSetAside(m, v),
 		})
 		if i := slices.Index(v.CopyOn, m.To); i >= 0 {

@@ -31,23 +31,6 @@ func (b *planBuilder) checkRestore(m *move) error {
 	return nil
 }
 
-// replacesUnconnectedWrites reports whether a move restores a start copy, and no task since that copy has opened a
-// connection. Otherwise the replaced data may hold finished jobs, which only a user may delete.
-func (b *planBuilder) replacesUnconnectedWrites(m *move, v *cluster.Volume) bool {
-	c, isStartCopy := v.FindStartCopy(m.Checkpoint)
-	first, exists := store.Get[*cluster.Task](b.snap, v.CheckpointReport(c.ID).Task)
-	if !isStartCopy || !exists {
-		return false
-	}
-
-	for t := range b.snap.TasksByService(c.BeforeStartOf) {
-		if w := t.Writes(); w != nil && w.HasConnected && !t.CreatedAt.Before(first.CreatedAt) {
-			return false
-		}
-	}
-	return true
-}
-
 // describeSetAside returns the record of the data that a move is about to replace. It is zero for a planned move.
 func (b *planBuilder) describeSetAside(m *move, v *cluster.Volume) (data cluster.SetAsideData) {
 	switch {

@@ -160,9 +160,9 @@ func describeUndo(o cluster.Outcome) (lines []string) {
 
 	lines = append(lines, describeChangedData(o)...)
 	if len(o.SetAside) > 0 {
-		sentence := "No visitor had reached the new version, so what it wrote to its volumes was taken back too. " +
-			"The replaced data is in " + text.List(o.SetAside) + ". Unless that version had opened " +
-			"a connection, it is deleted after a day or when this happens again."
+		sentence := "The new version had no connection, so what it wrote to its volumes was taken back too. " +
+			"The replaced data is in " + text.List(o.SetAside) + ". " +
+			"It is deleted after a day, or when this happens again."
 		lines = append(lines, progress.Wrap(sentence, ""))
 	}
 	if len(o.Migrated) > 0 {
@@ -208,7 +208,12 @@ func describeChangedData(o cluster.Outcome) (lines []string) {
 	case len(o.ChangedFiles) > 0:
 		why = "the older program may not read data that the new one has written"
 	}
-	lines = appendSentence(lines, o.Stayed, "stays", "stay", fmt.Sprintf("at revision %d, because %s", o.Number, why))
+
+	isWorking := func(name string) bool { return slices.Contains(o.Working, name) }
+	held := slices.DeleteFunc(slices.Clone(o.Stayed), isWorking)
+	lines = appendSentence(lines, held, "stays", "stay", fmt.Sprintf("at revision %d, because %s", o.Number, why))
+	lines = appendSentence(lines, o.Working, "stays", "stay",
+		fmt.Sprintf("at revision %d, because that version works, and the data has moved on", o.Number))
 
 	// A node does not see who has changed a file.
 	if len(o.ChangedFiles) > 0 {

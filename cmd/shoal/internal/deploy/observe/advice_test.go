@@ -177,6 +177,37 @@ func TestAdviceOffersTheCodeAloneIfAnotherServiceMayHaveWritten(t *testing.T) {
 	}
 }
 
+func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
+	const stays = "Revision 4 could not be rolled back completely. " +
+		"web stays at revision 4, because that version works, and the data has moved on. "
+	const migrated = "The data stays migrated: no rollback undoes the migration of web. "
+
+	for name, c := range map[string]struct {
+		migrated []string
+		isDown   bool
+		want     string
+	}{
+		"all is up": {[]string{"web"}, false, stays + migrated + adviceToFix},
+		"the old worker fails on the migrated data": {[]string{"web"}, true, stays + migrated +
+			"worker is down. To take the code and the data back: shoal stack rollback --with-data --to 3 shop"},
+		"it fails beside another volume": {nil, true, stays +
+			"worker is down. To return to revision 3 anyway: shoal stack rollback shop"},
+	} {
+		r := Snapshot{stack: "shop"}
+		r.outcome = cluster.Outcome{Number: 4, State: cluster.RevisionFailed, Service: "worker", WentBack: true}
+		r.outcome.Stayed, r.outcome.Working, r.outcome.Migrated = []string{"web"}, []string{"web"}, c.migrated
+
+		got := r.advise(shoalapi.Stack{
+			RollbackTarget: 3,
+			Checkpoints:    []shoalapi.StackCheckpoint{{Revision: 3, Before: 4, IsChosen: true}},
+			Services:       []shoalapi.StackService{{Name: "worker", IsDown: c.isDown}},
+		}, nil)
+		if strings.Join(strings.Fields(got), " ") != c.want {
+			t.Errorf("%s: got\n%s\nwant\n%s", name, got, c.want)
+		}
+	}
+}
+
 func TestAFailureNamesTheSetupJobOfAReplacedServer(t *testing.T) {
 	for created, isNamed := range map[time.Duration]bool{time.Second: true, -time.Hour: false} {
 		r := Snapshot{stack: "shop", began: time.Now()}

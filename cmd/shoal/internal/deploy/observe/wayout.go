@@ -46,11 +46,16 @@ func (f failure) chooseWayOut() wayOut {
 	o, target := f.outcome, f.stack.RollbackTarget
 	restore, reason := f.findRestore(), describeReasonForData(o)
 	hasStayed, hasReachedData := len(o.Stayed) > 0, restore != nil && reason != ""
+	onlyWorkingStay := hasStayed && len(o.Stayed) == len(o.Working)
 
 	way := wayOut{stack: f.name}
 	switch {
 	case o.State == cluster.RevisionFailed && o.Restore.IsDone: // a plain rollback would start other code on that data
 		way.purpose, way.restore = "To undo this restore", &shoalapi.StackRestore{Undo: true}
+	case onlyWorkingStay && len(f.down) == 0: // any rollback would take the site away from its visitors' writes
+		return wayOut{}
+	case onlyWorkingStay && target > 0 && (len(o.Migrated) == 0 || restore == nil):
+		way.purpose = fmt.Sprintf("To return to revision %d anyway", target)
 	case hasStayed && restore != nil && len(o.HostFolders) == 0:
 		way.purpose, way.restore = withData, restore
 	case !hasStayed && hasReachedData && o.WentBack:
