@@ -96,16 +96,5 @@ func WithSlotVolumes(service, stack string, c *swarm.ContainerSpec, ofImage []st
 // ShieldsCode reports whether an anonymous volume at target is there to show a folder of a built image, as for
 // /app/node_modules below a copy of the project.
 func ShieldsCode(c *swarm.ContainerSpec, target string) bool {
-	return IsSwarmImage(c.Image) && slices.Contains(codeFolders, path.Base(target)) || MayShieldData(c, target)
-}
-
-// MayShieldData reports whether an anonymous volume [ShieldsCode] only by its place, and its name does not tell.
-func MayShieldData(c *swarm.ContainerSpec, target string) bool {
-	isWritten := func(m mount.Mount) bool { return m.Type == mount.TypeVolume && m.Source == "" && m.Target == target }
-	isCopyAbove := func(m mount.Mount) bool {
-		return (m.Type == mount.TypeImage || FilledFrom(m) != "") && strings.HasPrefix(target, path.Clean(m.Target)+"/")
-	}
-
-	return IsSwarmImage(c.Image) && !slices.Contains(slices.Concat(codeFolders, DataFolders), path.Base(target)) &&
-		slices.ContainsFunc(c.Mounts, isWritten) && slices.ContainsFunc(c.Mounts, isCopyAbove)
+	return IsSwarmImage(c.Image) && slices.Contains(codeFolders, path.Base(target))
 }

@@ -20,7 +20,7 @@ import (
 // addSlotVolumes gives the services of a deploy their slot volumes. Their tasks then wait for the data's node, so a
 // stack in the mode "swarm" is only told. declared has an element for each service.
 func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
-	var missed, unfollowed, shields []string
+	var missed, unfollowed []string
 	for i := range s.Services {
 		spec := &s.Services[i].Spec
 		s.warnOfNestedVolumes(spec, slices.Concat(declared[i].Paths, declared[i].Missed, declared[i].Transient))
@@ -30,12 +30,6 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 
 		c := spec.TaskTemplate.ContainerSpec
 		mounts := cluster.WithSlotVolumes(spec.Name, s.stack, c, declared[i].Paths)
-		for _, m := range mounts {
-			if cluster.MayShieldData(c, m.Target) {
-				shields = append(shields, m.Target+" of "+spec.Name)
-			}
-		}
-
 		if cluster.IsComposeMode(spec.Labels) {
 			if len(declared[i].Missed) > 0 {
 				// The plain template stays in force while nothing else changes, so an unchanged file restarts nothing.
@@ -62,11 +56,6 @@ func (s *submission) addSlotVolumes(declared []control.ImageVolumes) {
 		}
 	}
 
-	if len(shields) > 0 {
-		s.report(check.ImageVolume,
-			"%s seems to shield a folder of the image, so each task gets that anew: if it holds data, name the volume",
-			text.ListSome(shields, 5))
-	}
 	if len(missed) > 0 {
 		s.report(check.ImageVolume,
 			"an earlier deploy could not read the VOLUME %s, so a task could move away from its data: "+
