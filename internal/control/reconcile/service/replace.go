@@ -289,7 +289,7 @@ func (b *planBuilder) evictTask(s *slot, reason string) {
 		t.Attempt = cur.Attempt
 	}
 
-	if b.snap.MayBeRunning(cur) || b.hasStoppingTask(s) {
+	if b.snap.MayBeRunning(cur) || b.hasStoppingTask(s) || b.startsInOrderAfter(cur) {
 		b.deferStart(t)
 	}
 
@@ -368,6 +368,9 @@ func (b *planBuilder) promoteTask(s *slot) {
 		return
 	}
 
+	if b.awaitsDependencies(s) {
+		return
+	}
 	if b.yieldsToStep(cur) {
 		if cur.NodeID == "" {
 			b.replanAt(b.env.Now.Add(stepPollInterval))
