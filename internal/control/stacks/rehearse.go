@@ -176,6 +176,15 @@ func isAmong(names []string) func(string) bool {
 	return func(name string) bool { return slices.Contains(names, name) }
 }
 
+// isUnrelatedToCommand reports whether the submission only prepares a one-off command that does not depend on the
+// service, which may then be down. After a failed revision every service counts, or its code would become live.
+func (s *submission) isUnrelatedToCommand(snap *store.Snapshot, other *cluster.Service) bool {
+	needsIt := func(submitted shoalapi.SubmittedService) bool {
+		return (&cluster.Service{Spec: submitted.Spec}).DependsOn(other.Spec.Name)
+	}
+	return s.IsForCommand && loadStack(snap, s.stack).Latest().WasLive && !slices.ContainsFunc(s.Services, needsIt)
+}
+
 // rehearseLeftovers deals with the stack's services that are not part of the submission.
 func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluster.Rollout) error {
 	submitted, snap := sub.specs(), d.snapshot()
@@ -209,6 +218,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 			delete(spec.Labels, cluster.LabelReading)
 			delete(spec.Labels, cluster.LabelEarlierRules)
 			sub.Services = append(sub.Services, shoalapi.SubmittedService{Spec: *spec})
+		case sub.isUnrelatedToCommand(snap, s):
 		default:
 			r.Unchanged = append(r.Unchanged, s.Spec.Name)
 		}
