@@ -60,6 +60,27 @@ func TestUnhealthyTasksHoldNobodyUp(t *testing.T) {
 	})
 }
 
+func TestAnUnhealthyTaskWithRestartNoKeepsRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.startAgent()
+		task := taskWithHealthCheck()
+		task.Labels = map[string]string{cluster.LabelReading: "compose"}
+		task.Spec.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
+		f.createTasks(task)
+		f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })
+
+		for _, health := range []container.HealthStatus{container.Healthy, container.Unhealthy, container.Healthy} {
+			f.eng.setHealth(containerName("a"), health)
+			settle(time.Hour)
+			got := f.task("a")
+			if got.Status.State != swarm.TaskStateRunning || got.IsUnhealthy() != (health == container.Unhealthy) {
+				t.Fatalf("while %s: got a %s task with the finding %+v", health, got.Status.State, got.Finding)
+			}
+		}
+	})
+}
+
 func TestUnhealthy(t *testing.T) {
 	for _, tc := range []struct {
 		name    string

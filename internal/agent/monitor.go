@@ -146,7 +146,7 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 	m.answerScanRequest(ctx, t)
 
 	// As in Compose, a patient task may fail its health check until it is ready for the first time.
-	isExcused := isStarting && t.IsPatient
+	isExcused := (isStarting && t.IsPatient) || (!isStarting && t.OutlastsBadHealth())
 	if m.health.status == container.Unhealthy && !isExcused {
 		r.reportFinding(m.health.finding())
 		return cluster.UnhealthyContainer
@@ -259,7 +259,11 @@ func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 	switch {
 	case m.isPaused:
 		m.updateFinding(newFinding(cluster.FindingPaused, "has a paused task"))
-	case t.Recheck <= reported.rechecked, isPause(reported.finding):
+	case m.health.status == container.Unhealthy:
+		finding := cmp.Or(m.health.finding(), newFinding(cluster.FindingHealthCheck, "fails its health check"))
+		finding.IsOverdue = true
+		m.updateFinding(finding)
+	case t.Recheck <= reported.rechecked, isPause(reported.finding), isLeftRunning(reported.finding):
 		m.updateFinding(nil)
 	case m.health.hasProbedSinceRecheck():
 		m.updateFinding(m.health.finding())
@@ -295,6 +299,8 @@ func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 
 	r.reportSockets(t.Sockets)
 }
+
+func isLeftRunning(f *cluster.Finding) bool { return f != nil && f.IsOverdue }
 
 // hasLostPort reports whether the task no longer serves a watched port that it served with the earlier sockets.
 func hasLostPort(t *cluster.Task, earlier *cluster.Sockets) bool {

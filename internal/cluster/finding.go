@@ -6,7 +6,8 @@ type Finding struct {
 	// Message continues the name of the service, as in "listens on 127.0.0.1:8000, which is unreachable from outside the
 	// container: bind to 0.0.0.0". It names the values involved, and what to do.
 	Message string
-	// IsOverdue means that the task is past its [ReadyTimeout], and was left running because of [Task.IsSpared].
+	// IsOverdue means that the task's node would have stopped it by now, and has left it running: it is past its
+	// [ReadyTimeout] and [Task.IsSpared], or it [Task.IsUnhealthy].
 	IsOverdue bool `json:",omitempty"`
 
 	// Only the diagnosis of a service sets the remaining fields.

@@ -24,19 +24,17 @@ type TaskFiles struct {
 	From string `json:",omitempty"`
 	// Failures counts the tasks in a row before this one that failed soon after their start.
 	Failures int `json:",omitempty"`
-	// SetAside is the task whose files were given up after too many failures. Its container is kept for the user.
-	SetAside string `json:",omitempty"`
 }
 
-// KeepsIdentity reports whether each replica of a service keeps its host name from task to task. That needs
-// stop-first updates, or two tasks would have one name.
+// KeepsIdentity reports whether each replica of a service keeps its host name through updates too. That
+// needs stop-first updates, or two tasks would have one name. Otherwise the name goes with the container's files.
 func KeepsIdentity(spec *swarm.ServiceSpec) bool {
 	isJob := IsJob(spec)
 	return IsComposeMode(spec.Labels) && !isJob && UpdateOrderOf(spec) == swarm.UpdateOrderStopFirst
 }
 
 // KeepsFiles reports whether each replica of a service keeps its container's files, as long as its node and its
-// template stay the same. A task that starts while its predecessor still runs cannot get them.
+// template stay the same.
 func KeepsFiles(spec *swarm.ServiceSpec) bool {
 	return IsComposeMode(spec.Labels) && !IsJob(spec)
 }
@@ -81,6 +79,19 @@ func (t *Task) WasInterrupted() bool {
 // UnhealthyContainer ends the Status.Err of a task that its node has stopped for failing its health check. The words
 // are Docker's, and must never change.
 const UnhealthyContainer = "dockerexec: unhealthy container"
+
+// OutlastsBadHealth reports whether the task keeps running if it turns unhealthy. With `restart: "no"`, its user has
+// asked to keep the process, which may have data in its memory.
+func (t *Task) OutlastsBadHealth() bool {
+	policy := t.Spec.RestartPolicy
+	isNeverRestarted := policy != nil && policy.Condition == swarm.RestartPolicyConditionNone
+	return isNeverRestarted && IsComposeMode(t.Labels) && !t.IsSide()
+}
+
+// IsUnhealthy reports whether a running task has used up its health check's retries. It then does not serve.
+func (t *Task) IsUnhealthy() bool {
+	return t.Status.State == swarm.TaskStateRunning && t.Finding != nil && t.Finding.IsOverdue
+}
 
 // WasStoppedAsUnhealthy reports whether the task's node has stopped it for failing its health check.
 func (t *Task) WasStoppedAsUnhealthy() bool {

@@ -2,8 +2,8 @@ package cluster
 
 import "github.com/moby/moby/api/types/swarm"
 
-// A running task gets new connections for as long as it is meant to run. This file has the two exceptions, both of
-// which its node asks for while it stops the container. See ADR 144.
+// A running task gets new connections for as long as it is meant to run. This file has the exceptions: bad health,
+// and two that its node asks for while it stops the container. See ADR 144.
 
 // StopPhase is what a node reports about the stop of a task's container. Most stops need no report.
 type StopPhase string
@@ -21,7 +21,7 @@ type Traffic uint8
 
 // The values of [Traffic].
 const (
-	// TrafficWithheld keeps new connections from a task whose container a user is restarting.
+	// TrafficWithheld keeps new connections from a task that is unhealthy, or whose container a user is restarting.
 	TrafficWithheld Traffic = iota + 1
 	// TrafficExtended gives new connections to a stopping task, because its service has no other.
 	TrafficExtended

@@ -367,7 +367,7 @@ func (d *derivation) addTask(t *cluster.Task) {
 
 		// As under Compose, a task resolves before it is healthy: its health check may call its own service, or pass
 		// only after another service has connected and set it up.
-		isStarting := t.WantsToRun() && t.Status.State == swarm.TaskStateStarting
+		isStarting := t.WantsToRun() && (t.Status.State == swarm.TaskStateStarting || t.IsUnhealthy())
 		if isStarting && cluster.IsComposeMode(t.Labels) {
 			ob.starting[t.ServiceID] = append(ob.starting[t.ServiceID], addrs...)
 			if t.HasListener() {

@@ -88,7 +88,7 @@ var Allowed = []*Allowance{
 	{
 		Topic:     "A failing health check",
 		Docker:    "The container keeps running and gets traffic",
-		Shoal:     "Restarts the replica. Unhealthy replicas get no traffic",
+		Shoal:     "Restarts the replica, except with `restart: \"no\"`. Unhealthy replicas get no traffic",
 		InCompose: true,
 		allows:    allowHealing,
 	},

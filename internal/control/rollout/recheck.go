@@ -100,7 +100,7 @@ func (v *View) findBreakage(name string) string {
 	for _, t := range tasks {
 		finding := cmp.Or(t.Finding, &cluster.Finding{Message: "has not passed its health check since"})
 		failsHealthCheck := finding.Kind == cluster.FindingHealthCheck
-		isRestarting := t.WantsToRun() && t.Status.State == swarm.TaskStateStarting
+		isRestarting := t.WantsToRun() && (t.Status.State == swarm.TaskStateStarting || t.IsUnhealthy())
 
 		var patience time.Duration
 		switch {

@@ -53,7 +53,7 @@ func TestFilesDoNotOutlastAChangeOfPrivilegesOrEgress(t *testing.T) {
 	}
 }
 
-func TestAStartFirstServiceKeepsItsFilesUnlessItsTasksOverlap(t *testing.T) {
+func TestAStartFirstServiceKeepsItsFiles(t *testing.T) {
 	scaleTo := func(r stackRig, replicas uint64) {
 		r.editByHand("s_web", func(s *swarm.ServiceSpec) { s.Mode.Replicated.Replicas = &replicas })
 	}
@@ -62,23 +62,28 @@ func TestAStartFirstServiceKeepsItsFilesUnlessItsTasksOverlap(t *testing.T) {
 		s.UpdateConfig = &swarm.UpdateConfig{Order: swarm.UpdateOrderStartFirst}
 	}
 
-	for name, c := range map[string]struct {
-		happen     func(stackRig)
-		keepsFiles bool
-	}{
-		"a crash":   {func(r stackRig) { r.end("s_web", 1) }, true},
-		"a stop":    {func(r stackRig) { scaleTo(r, 0); scaleTo(r, 1) }, true},
-		"a restart": {func(r stackRig) { r.editByHand("s_web", restart) }, false},
+	crashLoop := func(r stackRig) {
+		for range 6 {
+			r.end("s_web", 1)
+		}
+	}
+
+	for name, happen := range map[string]func(stackRig){
+		"a crash":      func(r stackRig) { r.end("s_web", 1) },
+		"a crash loop": crashLoop,
+		"a stop":       func(r stackRig) { scaleTo(r, 0); scaleTo(r, 1) },
+		"a restart":    func(r stackRig) { r.editByHand("s_web", restart) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withStacks(t, func(r stackRig) {
 				r.submit(part("web", 1, startingFirst))
 				before := r.task("s_web")
-				c.happen(r)
+				happen(r)
 
 				after := r.task("s_web")
-				if got := after.Files.From == before.ID; got != c.keepsFiles || after.ID == before.ID {
-					t.Errorf("task %s has the files of %s: got %t, want %t", after.ID, before.ID, got, c.keepsFiles)
+				if after.Files.From == "" || after.ID == before.ID {
+					t.Errorf("got task %s with the files of %q, want a successor of %s with its files",
+						after.ID, after.Files.From, before.ID)
 				}
 			})
 		})

@@ -118,9 +118,10 @@ func ShowFinal(out *swarm.Service, snap Records, s *cluster.Service) {
 // DueAt returns when a task was meant to start.
 func DueAt(t *cluster.Task) time.Time { return order.Latest(t.CreatedAt, t.StartAt) }
 
-// IsRunning reports whether the task runs, is meant to, and is on a node that is neither down nor unheard.
+// IsRunning reports whether the task runs in good health, is meant to, and is on a node that is neither down nor
+// unheard.
 func IsRunning(snap Records, t *cluster.Task) bool {
-	if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() {
+	if t.Status.State != swarm.TaskStateRunning || !t.WantsToRun() || t.IsUnhealthy() {
 		return false
 	}
 

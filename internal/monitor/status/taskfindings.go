@@ -98,6 +98,7 @@ func (d *diagnosis) checkRolledBackTasks(slots []Slot) {
 // addForTask adds a finding about a task, unless another task has the same.
 func (d *diagnosis) addForTask(t *cluster.Task, f cluster.Finding) {
 	f.TaskID, f.IsOutdated = t.ID, !t.MatchesService(d.service)
+	f.IsOverdue = f.IsOverdue && !t.IsUnhealthy() // clients take it for a start that may be a migration
 
 	cause := taskCause{f.Message, f.IsOutdated, f.IsOverdue}
 	if f.Kind == cluster.FindingExit || f.Kind == cluster.FindingWaiting { // these messages name the task

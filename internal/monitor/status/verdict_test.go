@@ -132,6 +132,15 @@ func TestATaskFromABackupDoesNotCountAsRunning(t *testing.T) {
 	s.expectDown(true)
 }
 
+func TestAnUnhealthyTaskDoesNotServe(t *testing.T) {
+	s := newSite(t)
+	s.addTask(1, swarm.TaskStateRunning, s.runsNow, func(t *cluster.Task) {
+		t.Finding = &cluster.Finding{Kind: cluster.FindingHealthCheck, Message: "fails its check", IsOverdue: true}
+	})
+	s.addTask(2, swarm.TaskStateRunning, s.runsNow)
+	s.expectPlainVerdict("degraded, degraded: has 1 of 2 tasks: fails its check")
+}
+
 func TestAPausedTaskDoesNotServe(t *testing.T) {
 	s := newSite(t)
 	s.addTask(1, swarm.TaskStateRunning, s.runsNow, hasFinding(cluster.FindingPaused, "is paused"))

@@ -214,32 +214,22 @@ func disturbReplica(t *testing.T, w *world, seed uint64) {
 	}
 }
 
-func TestAFailingContainerIsSetAside(t *testing.T) {
-	runScenario(t, 1, 0, func(t *testing.T, w *world) {
+// The scheduler avoids a node on which a service keeps failing, but the files are there.
+func TestACrashLoopKeepsTheFiles(t *testing.T) {
+	runScenario(t, 1, 1, func(t *testing.T, w *world) {
 		spec := serviceSpec("db", "", 1)
 		spec.EndpointSpec = nil
 		useComposeMode(&spec)
 		r := newReplica(t, w, spec)
-		r.keepNoHistory()
-		r.writeFile("lock")
+		r.writeFile("rows")
 
-		var lastWithFile string
-		for crashes := 1; crashes <= 6; crashes++ {
+		for crashes := 1; crashes <= 7; crashes++ {
 			r.crash()
 			advanceTime(replicaSettleTime)
 
-			h, id := r.locate()
-			got, want := r.hasFile(h, id, "lock"), crashes < 3
-			if got != want {
-				t.Errorf("after %d crashes: got the old files: %v, want %v", crashes, got, want)
+			if h, id := r.locate(); !r.hasFile(h, id, "rows") {
+				t.Fatalf("after %d crashes: got fresh files, want the old ones", crashes)
 			}
-			if got {
-				lastWithFile = id
-			}
-		}
-
-		if !r.hasFile(w.hosts[0], lastWithFile, "lock") {
-			t.Errorf("container %s was not kept with its files", lastWithFile)
 		}
 	})
 }

@@ -17,9 +17,13 @@ func (pl *placer) preferNodeWithFiles(t *cluster.Task, allowed []*candidate) []*
 		return allowed
 	}
 
-	// A program that crashes as it wakes would do so on any node, and must not lose its files for that.
-	isCrashingOnWaking := t.Resumes && t.Files.Failures > 0
-	isAvoided := pl.counts.failures[source.NodeID] >= maxFailures && !isCrashingOnWaking
+	// A program that crashes would do so on any node, and must not lose its files for that. It is the node's fault if
+	// the tasks since the source have not even started.
+	hasFailedToStart := false
+	for other := range pl.nodes.snap.TasksInSlot(t.ServiceID, t.Slot) {
+		hasFailedToStart = hasFailedToStart || (other.Ended() && other.CreatedAt.After(source.CreatedAt))
+	}
+	isAvoided := hasFailedToStart && pl.counts.failures[source.NodeID] >= maxFailures
 
 	only := onlyNode(allowed, source.NodeID)
 	if len(only) == 0 || isAvoided {

@@ -46,7 +46,7 @@ func (r *reaper) findFileKeepers(tasks []*cluster.Task, claim *cluster.Claim) []
 		return nil
 	}
 
-	keepers := []string{current.ID, current.Files.SetAside}
+	keepers := []string{current.ID}
 	if current.Files.From == "" || current.IsKnownToHaveRun() {
 		return keepers
 	}

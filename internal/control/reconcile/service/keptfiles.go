@@ -13,13 +13,8 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-const (
-	// maxFailuresWithFiles is how many tasks in a row may fail early before the slot gets a fresh container. What a
-	// crash has left behind, such as a lock file, must not keep a service down.
-	maxFailuresWithFiles = 3
-	// provenRunTime is how long a task must run to show that its files do not prevent a start.
-	provenRunTime = time.Minute
-)
+// provenRunTime is how long a task must run for its end not to count as a failed start.
+const provenRunTime = time.Minute
 
 // inheritIdentity gives a new task its replica's host name, and says whose files it starts with.
 func (b *planBuilder) inheritIdentity(t *cluster.Task) {
@@ -48,16 +43,13 @@ func (b *planBuilder) inheritIdentity(t *cluster.Task) {
 		b.resumeFrom(t, previous)
 	case cluster.KeepsFiles(&b.svc.Spec) && !previous.Moving && t.MayInheritFilesOf(previous):
 		t.Files = b.filesAfter(previous)
+		t.Hostname = cmp.Or(t.Hostname, defaultHostnameOf(previous))
 	}
 }
 
 // resumeFrom gives t what previous would still have if it had stayed awake, in every compatibility mode. See ADR 141.
 func (b *planBuilder) resumeFrom(t, previous *cluster.Task) {
-	// The files have worked until the sleep, so they are never given up for failures on waking. Those are more likely
-	// due to a database that is still starting, and the replica would have had no restart without the sleep.
-	t.Files = previous.Files
-	t.Files.From = findOwnerOfFiles(previous)
-	t.Files.Failures = b.filesAfter(previous).Failures
+	t.Files = b.filesAfter(previous)
 	t.Resumes = t.Files.From != ""
 	t.Hostname = cmp.Or(defaultHostnameOf(previous), t.Hostname)
 }
@@ -74,17 +66,6 @@ func (b *planBuilder) filesAfter(previous *cluster.Task) cluster.TaskFiles {
 		files.Failures = 0
 	case hasCrashed, hasQuit:
 		files.Failures++
-		if isLastAttemptNext(previous) && files.Failures > 1 {
-			files.Failures = max(files.Failures, maxFailuresWithFiles)
-		}
-
-		// Only the first container of a series is worth keeping. The later ones are fresh, and fail too.
-		if files.Failures == maxFailuresWithFiles {
-			files.SetAside = files.From
-		}
-		if files.Failures >= maxFailuresWithFiles {
-			files.From = ""
-		}
 	}
 	return files
 }
@@ -106,12 +87,6 @@ func hasWorked(t *cluster.Task) bool {
 		return false
 	}
 	return !t.Ended() || t.Status.State == swarm.TaskStateShutdown || t.EndedAt.Sub(t.RunningAt) >= provenRunTime
-}
-
-// isLastAttemptNext reports whether the restart policy allows only one more task after t.
-func isLastAttemptNext(t *cluster.Task) bool {
-	policy := t.Spec.RestartPolicy
-	return policy != nil && policy.MaxAttempts != nil && *policy.MaxAttempts == t.Attempt+1
 }
 
 // listStoppedSlots returns the slots that a stopped service fills first when it is started, since they have its files.

@@ -199,7 +199,7 @@ func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
 	return old.DesiredState != t.DesiredState ||
 		runsUnderID || // see recordHostnames
 		old.Moving != t.Moving ||
-		old.StopPhase() != t.StopPhase() || old.Traffic != t.Traffic ||
+		old.StopPhase() != t.StopPhase() || old.Traffic != t.Traffic || old.IsUnhealthy() != t.IsUnhealthy() ||
 		old.Startup.IsCalled != t.Startup.IsCalled || // see awaitsVerdictOnPort
 		prepared || waitsForVolume(t) ||
 		t.IsStep() && (old.Status.State != t.Status.State || old.NodeID != t.NodeID) ||

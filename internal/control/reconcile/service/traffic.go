@@ -11,10 +11,11 @@ import (
 )
 
 // steerTraffic answers what nodes report about the stop of a running task: it withholds new connections from a
-// container that a user restarts, and gives them back to one that has ignored its stop signal. See ADR 144.
+// container that a user restarts, and gives them back to one that has ignored its stop signal. It also withholds them
+// from an unhealthy task. See ADR 144.
 func (b *planBuilder) steerTraffic() {
 	for t := range b.snap.TasksByService(b.svc.ID) {
-		isOrdinary := t.StopPhase() == "" && t.Traffic == 0
+		isOrdinary := t.StopPhase() == "" && t.Traffic == 0 && !t.IsUnhealthy()
 		if isOrdinary || t.Ended() {
 			continue
 		}
@@ -23,7 +24,7 @@ func (b *planBuilder) steerTraffic() {
 		if traffic := b.chooseTraffic(t); traffic != t.Traffic && !b.writesTask(t.ID) {
 			steered := cluster.ShallowCopy(t)
 			steered.Traffic, steered.Released = traffic, false
-			b.addGroup("its node stops "+t.Name(), store.PutSpec(steered))
+			b.addGroup("the traffic of "+t.Name()+" changes", store.PutSpec(steered))
 		}
 	}
 }
@@ -32,7 +33,7 @@ func (b *planBuilder) chooseTraffic(t *cluster.Task) cluster.Traffic {
 	switch {
 	case t.StopPhase() == cluster.StopIgnored && b.canStillServe(t) && b.wantsStoppingTaskToServe():
 		return cluster.TrafficExtended
-	case t.StopPhase() != "" && t.WantsToRun():
+	case (t.StopPhase() != "" || t.IsUnhealthy()) && t.WantsToRun():
 		return cluster.TrafficWithheld
 	}
 	return 0

@@ -41,6 +41,13 @@ func TestWhichTrafficAStoppingTaskGets(t *testing.T) {
 		plantest.Change(s, findOldTask(s).ID, func(t *cluster.Task) { t.Data = cluster.DataSuperseded })
 	}
 
+	report := func(f *cluster.Finding) func(*plantest.Swarm) {
+		return func(s *plantest.Swarm) {
+			plantest.Change(s, findOldTask(s).ID, func(t *cluster.Task) { t.Finding = f })
+		}
+	}
+	sicken := report(&cluster.Finding{Kind: cluster.FindingHealthCheck, IsOverdue: true})
+
 	for name, c := range map[string]struct {
 		events events
 		want   bool
@@ -53,6 +60,8 @@ func TestWhichTrafficAStoppingTaskGets(t *testing.T) {
 		"it is rolled back":             {events{prepareUpdate, beginRollback, ignored}, false},
 		"the port has moved":            {events{prepareUpdate, movePort, ignored}, false},
 		"its data is outdated":          {events{prepareUpdate, supersede, ignored}, false},
+		"it is unhealthy":               {events{sicken}, false},
+		"it has recovered":              {events{sicken, releaseOldTask, report(nil)}, true},
 		"a restart":                     {events{pending}, false},
 		"a restart that it ignores":     {events{pending, ignored}, true},
 		"a restart that does not occur": {events{pending, releaseOldTask, reportStop("")}, true},

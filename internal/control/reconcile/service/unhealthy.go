@@ -7,7 +7,8 @@ import (
 )
 
 // A restart policy from a Compose file is about the program's own exits: Compose leaves an unhealthy container running,
-// and it recovers when its database is back. Shoal stops that container, and so owes the service another.
+// and it recovers when its database is back. Shoal stops that container, unless it
+// [cluster.Task.OutlastsBadHealth], and so owes the service another.
 
 // isOwedReplacement reports whether t was stopped for its health check, and is replaced whatever its restart policy.
 // A service that has never been healthy gets no such replacement. It may be a seed with the check of a server's image.

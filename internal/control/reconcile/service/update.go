@@ -339,7 +339,10 @@ func (b *planBuilder) updateSlot(s *slot) {
 	cur := s.current
 	t := b.newTask(s.slotID)
 	if b.isServing(cur) && b.startsFirst() && !b.excludes(t, cur) {
-		t.Files = cluster.TaskFiles{} // the old task still needs them
+		t.Files = cluster.TaskFiles{} // the old task still needs them, and the name that goes with them
+		if !cluster.KeepsIdentity(&b.svc.Spec) {
+			t.Hostname = ""
+		}
 		b.deferToWriters(s, t)
 		b.addGroup(s.String()+" is being updated (start-first)", store.Create(t), b.claimChange(s, t))
 		return

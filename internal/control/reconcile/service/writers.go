@@ -8,10 +8,12 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// excludes reports whether two tasks of a slot must not run at once, because they share an address or a volume.
+// excludes reports whether two tasks of a slot must not run at once, because they share an address or a volume,
+// or because t is a restart of other, and continues with its container's files.
 func (b *planBuilder) excludes(t, other *cluster.Task) bool {
 	sharesAddress := t.TakesVIP && other.TakesVIP
-	return sharesAddress || len(homes.Contested(b.snap, b.svc, t, other)) > 0
+	isRestart := t.Files.From == other.ID && t.Spec.ForceUpdate != other.Spec.ForceUpdate
+	return sharesAddress || isRestart || len(homes.Contested(b.snap, b.svc, t, other)) > 0
 }
 
 // deferToWriters holds back a new task while any other of its slot may still write to one of its volumes. That need
