@@ -136,7 +136,7 @@ type call struct {
 	warnings []string
 	findings []shoalapi.PlanFinding
 
-	removal    shoalapi.Removal // what the stack's stored files tell
+	stored     shoalapi.ChildReport // what the stack's stored files tell
 	revocation shoalapi.Revocation
 	policies   []string
 	plan       *wire.Preview // of a planned action

@@ -48,7 +48,7 @@ func (c *call) editStack(ctx context.Context, edit shoalapi.StackEdit) error {
 			}
 			c.findings = append(c.findings, f)
 		}
-		c.removal = last.Removal
+		c.stored = last
 		return nil
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the change of the stack took longer than %s: check what state it is in", actionTimeout)

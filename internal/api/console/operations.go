@@ -39,12 +39,13 @@ func operate(kind cluster.OperationAction) func(context.Context, *call) (string,
 			request.Services = []string{c.target.name}
 		}
 
-		// The stack's stored Compose files say what is external, and only the client reads such files.
-		if kind == cluster.OperationRemove && !c.target.isService && c.base.LatestRevision(c.target.stack) > 0 {
-			if err := c.editStack(ctx, shoalapi.StackEdit{DescribesRemoval: true}); err != nil {
+		// The stack's stored Compose files say what is external and what has a profile, and only the client reads such
+		// files. A stop is for all services, as is that of Compose without a file.
+		if kind != cluster.OperationStop && !c.target.isService && c.base.LatestRevision(c.target.stack) > 0 {
+			if err := c.editStack(ctx, shoalapi.StackEdit{OnlyReads: true}); err != nil {
 				return "", err
 			}
-			request.Removal = c.removal
+			request.Removal, request.Inactive = c.stored.Removal, c.stored.Inactive
 		}
 
 		var plan shoalapi.OperationPlan

@@ -116,8 +116,8 @@ type StackEdit struct {
 	Rollback *Rollback `json:",omitempty"`
 	// Variables asks for a change of the stored variables, in place of a deploy of Files.
 	Variables *VariableEdit `json:",omitempty"`
-	// DescribesRemoval only asks what the stack's stored files tell about its removal.
-	DescribesRemoval bool `json:",omitempty"`
+	// OnlyReads asks what the stack's stored files tell an operation, and changes nothing.
+	OnlyReads bool `json:",omitempty"`
 
 	Files, Attachments []cluster.File
 	Prune              bool     `json:",omitempty"`
@@ -181,8 +181,9 @@ type ChildReport struct {
 	// Findings goes with Applied, for an edit. Its Warnings are then only the child's own. With
 	// Error, Findings has the causes of the edit's refusal.
 	Findings []PlanFinding `json:",omitempty"`
-	// Removal goes with Applied, for [StackEdit.DescribesRemoval].
-	Removal Removal `json:"Removal,omitzero"`
+	// Removal and Inactive go with Applied, for [StackEdit.OnlyReads]. See [OperationRequest].
+	Removal  Removal  `json:"Removal,omitzero"`
+	Inactive []string `json:",omitempty"`
 	// Converged and Error end a deploy.
 	Converged bool   `json:",omitempty"`
 	Error     string `json:",omitempty"`

@@ -20,6 +20,9 @@ type OperationRequest struct {
 	Kind cluster.OperationAction
 	// Services has names as in the Compose file, or full names. Without any, the operation is about the whole stack.
 	Services []string `json:",omitempty"`
+	// Inactive names the services whose profiles are all inactive. A start, stop or restart of the whole stack
+	// leaves them as they are.
+	Inactive []string `json:",omitempty"`
 	// OnlyPlans changes nothing. The plan then has its refusals among its findings, instead of failing the request.
 	OnlyPlans bool `json:",omitempty"`
 	// Allow accepts the findings whose remedies name these values.

@@ -13,7 +13,7 @@ const (
 	NothingToStart    shoalapi.FindingCode = "nothing-to-start"   // the same for all services of a start
 	NothingToRemove   shoalapi.FindingCode = "nothing-to-remove"  // no service is stopped
 	FailedMigration   shoalapi.FindingCode = "failed-migration"   // a migration has the code of a failed revision
-	FreshFiles        shoalapi.FindingCode = "fresh-files"        // a start-first restart cannot keep a container's files
+	InactiveProfile   shoalapi.FindingCode = "inactive-profile"   // a profile leaves a service out of an operation
 	MissingVariables  shoalapi.FindingCode = "missing-variables"  // the caller's folder lacks values that a removal deletes
 	UnstoredVariables shoalapi.FindingCode = "unstored-variables" // the same for a caller without a folder
 	AdminSettings     shoalapi.FindingCode = "admin-settings"     // an operator could not deploy a service again
@@ -49,7 +49,7 @@ var table = map[shoalapi.FindingCode]row{
 	NothingToStart:    {refusal, refusal, refusal},
 	NothingToRemove:   {note, note, note},
 	FailedMigration:   {warning, warning, warning},
-	FreshFiles:        {warning, warning, warning},
+	InactiveProfile:   {note, note, note},
 	MissingVariables:  {question, refusal, refusal},
 	UnstoredVariables: {warning, warning, warning},
 	AdminSettings:     {warning, warning, warning},

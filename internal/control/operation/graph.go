@@ -91,7 +91,8 @@ func (g *graph) findStoppedDependencies(services []*cluster.Service) serviceSet 
 	return stopped
 }
 
-// addRestartedDependents adds the services whose depends_on asks for a restart together with one in the set.
+// addRestartedDependents adds the services whose depends_on asks for a restart together with one in the set. A stopped
+// one stays stopped: nobody has named it, and its profile may be inactive.
 func (g *graph) addRestartedDependents(restarting serviceSet) {
 	isRestarting := func(name string) bool {
 		dependency := g.find(strings.TrimSpace(name))
@@ -102,7 +103,7 @@ func (g *graph) addRestartedDependents(restarting serviceSet) {
 		hasGrown = false
 		for _, s := range g.services {
 			follows := slices.ContainsFunc(strings.Split(s.Spec.Labels[cluster.LabelRestartsWith], ","), isRestarting)
-			if follows && !restarting[s.ID] && !cluster.IsJob(&s.Spec) {
+			if follows && !restarting[s.ID] && !cluster.IsJob(&s.Spec) && !cluster.IsStopped(&s.Spec) {
 				restarting[s.ID], hasGrown = true, true
 			}
 		}

@@ -122,14 +122,14 @@ func DescribeRemoval(stack string) string {
 	return "stack " + stack + " is being removed: try again when that is done"
 }
 
-// findServices returns the services that the request names, or else all.
+// findServices returns the services that the request names, or else all active ones.
 func (p *planner) findServices() ([]*cluster.Service, error) {
 	if len(p.graph.services) == 0 {
 		return nil, errdefs.ErrNotFound.WithMessage(
 			fmt.Sprintf("stack %s is not deployed: deploy it, or see 'shoal stack ls'", p.Stack))
 	}
 	if len(p.request.Services) == 0 {
-		return p.graph.services, nil
+		return p.dropInactive(p.graph.services), nil
 	}
 
 	named := serviceSet{}
@@ -142,6 +142,28 @@ func (p *planner) findServices() ([]*cluster.Service, error) {
 		named[s.ID] = true
 	}
 	return p.graph.list(named), nil
+}
+
+// isInactive reports whether the caller's profiles leave a service out.
+func (p *planner) isInactive(s *cluster.Service) bool {
+	return len(p.request.Services) == 0 && slices.Contains(p.request.Inactive, p.shorten(s))
+}
+
+// dropInactive returns the services that no profile leaves out. It names those that a start leaves stopped, or that a
+// stop leaves running.
+func (p *planner) dropInactive(services []*cluster.Service) (active []*cluster.Service) {
+	for _, s := range services {
+		include := shoalapi.Remedy{Text: "To include it, name it or its profile."}
+		switch isStop := p.request.Kind == cluster.OperationStop; {
+		case !p.isInactive(s):
+			active = append(active, s)
+		case isStop && !cluster.IsStopped(&s.Spec):
+			p.find(check.InactiveProfile, include, "%s is not stopped: its profile is not active.", p.shorten(s))
+		case !isStop && cluster.IsStopped(&s.Spec) && p.findReplicas(&s.Spec, false) > 0:
+			p.find(check.InactiveProfile, include, "%s stays stopped: its profile is not active.", p.shorten(s))
+		}
+	}
+	return active
 }
 
 // isNamed reports whether the request names a service itself, and not as part of the whole stack.

@@ -209,6 +209,8 @@ func (s *scene) operate(ctx context.Context, words []string, onlyPlans bool) err
 			r.Removal.IsStackRm = true
 		case "--stopped":
 			r.Removal.OnlyServices, r.Removal.OnlyStopped = true, true
+		case "--inactive-admin":
+			r.Inactive = []string{"admin"}
 		case "--folder":
 			r.Removal.Folder = &shoalapi.FolderFacts{}
 		case "--kill-after-1m":

@@ -26,7 +26,8 @@ func (p *planner) planStart(chosen []*cluster.Service) [][]cluster.OperationStep
 	}
 	maps.Copy(starting, p.graph.findStoppedDependencies(chosen))
 
-	stages := p.orderStart(p.graph.list(starting), func(s *cluster.Service) cluster.OperationAction {
+	services := slices.DeleteFunc(p.graph.list(starting), p.isInactive)
+	stages := p.orderStart(services, func(s *cluster.Service) cluster.OperationAction {
 		if hasFailedStart(s) || hasExited(p.Snap, s) {
 			return cluster.OperationStart
 		}
@@ -41,7 +42,7 @@ func (p *planner) planStart(chosen []*cluster.Service) [][]cluster.OperationStep
 	return stages
 }
 
-// planRestart replaces the tasks of each service by its update policy, and starts the stopped services.
+// planRestart replaces the tasks of each service, and starts the stopped services.
 func (p *planner) planRestart(chosen []*cluster.Service) [][]cluster.OperationStep {
 	restarting := newServiceSet(p.keepLasting(chosen))
 	if len(p.request.Services) > 0 && !p.request.SkipsDependents {
@@ -49,15 +50,7 @@ func (p *planner) planRestart(chosen []*cluster.Service) [][]cluster.OperationSt
 	}
 
 	services := p.dropFailedMigrations(p.graph.list(restarting))
-	return p.orderStart(services, func(s *cluster.Service) cluster.OperationAction {
-		isStartFirst := cluster.UpdateOrderOf(&s.Spec) == swarm.UpdateOrderStartFirst
-		if isStartFirst && cluster.KeepsFiles(&s.Spec) {
-			p.find(check.FreshFiles, shoalapi.Remedy{Text: "Stopping and starting the service keeps such files."},
-				"%s restarts without downtime, so its new containers lack the files that the old ones wrote outside "+
-					"volumes.", p.shorten(s))
-		}
-		return cluster.OperationRestart
-	})
+	return p.orderStart(services, func(*cluster.Service) cluster.OperationAction { return cluster.OperationRestart })
 }
 
 // orderStart returns a step for each service, after those of its dependencies. A stopped service gets its deployed

@@ -14,6 +14,7 @@ import (
 	"slices"
 
 	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
@@ -24,8 +25,9 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// pendingImage is the result of `compose build` or `compose pull` for a service, until a deploy applies it. The client
-// stores it for one folder and swarm, so that it cannot affect a colleague's commands (ADR 95).
+// pendingImage is the result of `compose build` or `compose pull` for a service, or its image at `compose down`, until
+// a deploy applies it. The client stores it for one folder and swarm, so that it cannot affect a colleague's commands
+// (ADR 95).
 type pendingImage struct {
 	// Image has a digest.
 	Image string
@@ -43,6 +45,7 @@ type pendingImage struct {
 type pendingImages struct {
 	file      string                  // "" if this way to deploy has none
 	byService map[string]pendingImage // by full name
+	stack     string
 	before    deployed.Stack
 	// variablesNumber is what a new pull gets as [pendingImage.VariablesNumber].
 	variablesNumber uint64
@@ -50,7 +53,7 @@ type pendingImages struct {
 
 // readPending returns the project's pending images, without those that are obsolete.
 func readPending(cli command.Cli, opts Options, before deployed.Stack) (pendingImages, error) {
-	p := pendingImages{byService: map[string]pendingImage{}, before: before}
+	p := pendingImages{byService: map[string]pendingImage{}, stack: opts.Stack, before: before}
 	if stored := opts.Compose.Stored; len(stored.Unaccepted) > 0 {
 		p.variablesNumber = stored.Number
 	}
@@ -152,32 +155,60 @@ func (p pendingImages) applyBuilds() map[string]swarm.Service {
 	return services
 }
 
-// FindPendingImage returns the image that this folder has built or pulled for a service, given by its full name, and
-// has not deployed yet. It returns "" if there is none.
-func FindPendingImage(ctx context.Context, cli command.Cli, opts Options, service string) (string, error) {
+// PrepareRemoval returns a function to call once the stack's services are removed. It makes their images pending, so
+// that the next deploy from this folder does not take a tag's newer image, for which nobody has asked.
+func PrepareRemoval(ctx context.Context, cli command.Cli, opts Options) (keepImages func() error, _ error) {
+	pending, err := findPending(ctx, cli, opts)
+	if err != nil {
+		return nil, err
+	}
+
+	for name, s := range pending.before.Services {
+		entry, isPending := pending.byService[name]
+		if !isPending {
+			entry = pendingImage{Image: cluster.ImageOf(&s.Spec), PulledAs: s.Spec.Labels[convert.LabelImage]}
+		}
+
+		// A build is found again by its sources.
+		_, digest := cluster.SplitDigest(entry.Image)
+		if digest != "" && entry.PulledAs != "" && !cluster.IsSwarmImage(entry.Image) {
+			entry.Replaces = ""
+			pending.byService[name] = entry
+		}
+	}
+	return pending.write, nil
+}
+
+// findPending is [readPending] for a command that does not load the files.
+func findPending(ctx context.Context, cli command.Cli, opts Options) (pendingImages, error) {
 	opts, err := findFiles(opts)
 	if err != nil {
-		return "", err
+		return pendingImages{}, err
 	}
 
 	before, err := observe.ReadStack(ctx, cli, opts.Stack)
 	if err != nil {
-		return "", err
+		return pendingImages{}, err
 	}
+	return readPending(cli, opts, before)
+}
 
-	pending, err := readPending(cli, opts, before)
+// FindPendingImage returns the image that this folder has built or pulled for a service, given by its full name, and
+// has not deployed yet. It returns "" if there is none.
+func FindPendingImage(ctx context.Context, cli command.Cli, opts Options, service string) (string, error) {
+	pending, err := findPending(ctx, cli, opts)
 	if err != nil {
 		return "", err
 	}
 
 	image := pending.byService[service].Image
-	if image == before.Image(service) {
+	if image == pending.before.Image(service) {
 		return "", nil
 	}
 
 	// The swarm keeps no record of a pull, so removing the variable would hide who has chosen the image.
 	if number := pending.byService[service].VariablesNumber; number != 0 {
-		stored, err := VariableStore{Cli: cli, Stack: opts.Stack}.Fetch(ctx, false)
+		stored, err := VariableStore{Cli: cli, Stack: pending.stack}.Fetch(ctx, false)
 		if err != nil || stored.Number != number {
 			return "", cmp.Or(err, fmt.Errorf("the stored variables have changed since the last pull of %s:\n"+
 				"run 'shoal compose pull' again", service))
@@ -189,7 +220,7 @@ func FindPendingImage(ctx context.Context, cli command.Cli, opts Options, servic
 		return image, nil
 	}
 
-	stored, err := source.ListImages(ctx, cli, opts.Stack)
+	stored, err := source.ListImages(ctx, cli, pending.stack)
 	if err != nil || slices.ContainsFunc(stored, func(i shoalapi.SwarmImage) bool { return i.ID == id }) {
 		return image, err
 	}

@@ -29,7 +29,8 @@ func Pull(ctx context.Context, cli *dryrun.Cli, opts Options, ignoresFailures bo
 	if err != nil {
 		return err
 	}
-	if len(p.before.Services) == 0 && !slices.ContainsFunc(p.stack.Builds(), (*compose.Build).NamesRegistryImage) {
+	isNew := len(p.before.Services) == 0 && len(p.pending.byService) == 0
+	if isNew && !slices.ContainsFunc(p.stack.Builds(), (*compose.Build).NamesRegistryImage) {
 		p.out.Printf("Nothing to pull yet: at 'shoal compose up', each node pulls what it runs.")
 		return nil
 	}
@@ -69,6 +70,7 @@ func (m images) pullService(ctx context.Context, spec *swarm.ServiceSpec) (strin
 	case cluster.IsSwarmImage(image) || cluster.IsSwarmImage(m.before.Image(spec.Name)):
 		return "skipped, because its image is stored in the swarm", nil
 	case len(m.before.Services) == 0:
+		delete(m.pending.byService, spec.Name) // the image from before `down`
 		return "each node pulls " + tag + " at the first 'up'", nil
 	}
 

@@ -280,8 +280,8 @@ func checkFollowed(stack *compose.Stack, job *shoalapi.GitDeploy) error {
 
 // edit makes a change that a user of the console has asked for. It does not wait for the rollout.
 func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
-	if job.DescribesRemoval {
-		return c.describeRemoval(ctx, job.Stack)
+	if job.OnlyReads {
+		return c.describeFiles(ctx, job.Stack)
 	}
 
 	opts := deploy.Defaults(deploy.FromConsole)
@@ -316,9 +316,14 @@ func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
 	return nil
 }
 
-// describeRemoval reports the facts that `compose down` has without a folder.
-func (c *child) describeRemoval(ctx context.Context, stack string) (err error) {
+// describeFiles reports the facts that the commands of `compose` have without a folder.
+func (c *child) describeFiles(ctx context.Context, stack string) (err error) {
 	report, p := shoalapi.ChildReport{Applied: true}, &project{cli: c.cli, name: stack}
+	report.Inactive, err = p.listInactive(ctx)
+	if err != nil {
+		return err
+	}
+
 	report.Removal.ExternalSecrets, report.Removal.ExternalConfigs, err = p.findExternalObjects(ctx)
 	if err == nil {
 		c.report(report)

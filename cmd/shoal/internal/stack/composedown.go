@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -17,15 +18,17 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/check"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 func (p *project) newDownCommand() *cobra.Command {
 	cmd := managerCommand(&cobra.Command{
 		Use:   "down [OPTIONS] [SERVICE...]",
 		Short: "Remove the stack, and keep its data",
-		Long: `Remove the stack after a question, and wait until its tasks have stopped.
-External secrets and configs stay. If you name services, Shoal removes only
-those services and their dependents.
+		Long: `Remove the stack, and wait until its tasks have stopped. Shoal asks first if
+that deletes something for good. External secrets and configs stay, and so does
+a running service of an inactive profile. If you name services, Shoal removes
+only those services and their dependents.
 
 --volumes also deletes the files' named volumes and the anonymous ones, on all
 nodes. External volumes, those that another stack mounts, the data of ./ mounts
@@ -77,6 +80,12 @@ func (p *project) runDown(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	if err := p.spareInactive(ctx, &r); err != nil {
+		return err
+	}
+	if r.Removal.OnlyServices && len(r.Services) == 0 { // without names, the request would be for all
+		return nil
+	}
 
 	// A preview goes with all its volumes, so its removal needs no files.
 	var filesErr error
@@ -99,12 +108,81 @@ func (p *project) runDown(cmd *cobra.Command) error {
 		return nil
 	}
 
-	if !isSet(cmd.Flags(), "yes") {
+	if !isSet(cmd.Flags(), "yes") && (r.Removal.DeletesVolumes || slices.ContainsFunc(plan.Findings, isLoss)) {
 		if err := confirm(ctx, p.cli, wordRemoval(plan, p.name), "--yes"); err != nil {
 			return err
 		}
 	}
-	return p.operator().remove(ctx, r, true)
+
+	keepImages := p.prepareToKeepImages(ctx, r)
+	if err := p.operator().remove(ctx, r, true); err != nil {
+		return err
+	}
+	if err := keepImages(); err != nil {
+		fmt.Fprintln(p.cli.Err(), "WARNING: the next 'up' takes the newest image of each tag:", err)
+	}
+	return nil
+}
+
+// isLoss reports whether a finding names something that a removal deletes, and that no deploy brings back.
+func isLoss(f shoalapi.PlanFinding) bool {
+	return f.Code == check.LostCheckpoints || f.Code == check.LostRevisions || f.Code == check.AdminSettings
+}
+
+// prepareToKeepImages is [deploy.PrepareRemoval], if the data stays. Its failure must not prevent the removal.
+func (p *project) prepareToKeepImages(ctx context.Context, r shoalapi.OperationRequest) (keepImages func() error) {
+	if !p.hasFolder() || p.cli.InDryRun() || r.Removal.DeletesVolumes {
+		return func() error { return nil }
+	}
+
+	opts, err := p.deployOptions(nil)
+	if err == nil {
+		keepImages, err = deploy.PrepareRemoval(ctx, p.cli, opts)
+	}
+	if err != nil {
+		return func() error { return err }
+	}
+	return keepImages
+}
+
+// spareInactive narrows a stack's removal to the other services, if one of an inactive profile has replicas. As in
+// Compose, that one keeps running, and so its stack stays.
+func (p *project) spareInactive(ctx context.Context, r *shoalapi.OperationRequest) error {
+	if !p.hasFolder() { // without a file, Compose removes everything
+		return nil
+	}
+
+	inactive, err := p.listInactive(ctx)
+	if err != nil || len(inactive) == 0 {
+		return err
+	}
+
+	all, err := p.listDeployed(ctx)
+	if err != nil {
+		return err
+	}
+
+	var spared, others []string
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if s := all[name]; slices.Contains(inactive, p.shorten(name)) && !cluster.IsStopped(&s.Spec) {
+			spared = append(spared, p.shorten(name))
+		} else {
+			others = append(others, name)
+		}
+	}
+
+	const advice = "To remove the whole stack, add --profile '*' before 'down'"
+	if len(spared) == 0 {
+		return nil
+	}
+	if r.Removal.DeletesVolumes {
+		return fmt.Errorf("--volumes applies only to the whole stack, but the profile of %s is not active.\n%s",
+			text.List(spared), advice)
+	}
+
+	fmt.Fprintf(p.cli.Err(), "Keeping %s, whose profile is not active.\n%s.\n", text.List(spared), advice)
+	r.Services, r.Removal = others, shoalapi.Removal{OnlyServices: true}
+	return nil
 }
 
 func (p *project) newDownRequest(ctx context.Context, flags *pflag.FlagSet) (r shoalapi.OperationRequest, err error) {
@@ -158,7 +236,7 @@ func wordRemoval(plan shoalapi.OperationPlan, stack string) string {
 	}
 
 	for _, f := range plan.Findings {
-		if f.Code == check.LostCheckpoints || f.Code == check.LostRevisions {
+		if isForQuestion(f) && isLoss(f) {
 			printFinding(&notes, "", f)
 		}
 	}

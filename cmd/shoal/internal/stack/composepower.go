@@ -42,10 +42,41 @@ func (p *project) newRequest(kind cluster.OperationAction, names []string) shoal
 	return shoalapi.OperationRequest{Kind: kind, Services: names, Timeout: time.Duration(p.waitSeconds) * time.Second}
 }
 
+// newPowerRequest returns the request of a start, stop or restart, which chooses its services as Compose does.
+func (p *project) newPowerRequest(
+	ctx context.Context,
+	kind cluster.OperationAction,
+	names []string,
+) (r shoalapi.OperationRequest, err error) {
+	r = p.newRequest(kind, names)
+
+	stopsAll := kind == cluster.OperationStop && !p.hasFolder() // as Compose does without a file
+	if len(names) == 0 && !stopsAll {
+		r.Inactive, err = p.listInactive(ctx)
+	}
+	return r, err
+}
+
+// operate starts or stops services, and waits for that.
+func (p *project) operate(
+	ctx context.Context,
+	kind cluster.OperationAction,
+	names []string,
+	killAfter *time.Duration,
+) error {
+	r, err := p.newPowerRequest(ctx, kind, names)
+	if err != nil {
+		return err
+	}
+
+	r.KillAfter = killAfter
+	return p.operator().run(ctx, r)
+}
+
 func (p *project) newStartCommand() *cobra.Command {
 	cmd := p.newPowerCommand("start", "Start stopped services, after their dependencies",
 		func(ctx context.Context, _ *pflag.FlagSet, names []string) error {
-			return p.operator().run(ctx, p.newRequest(cluster.OperationStart, names))
+			return p.operate(ctx, cluster.OperationStart, names, nil)
 		})
 	cmd.Flags().Bool("wait", true, "Accepted for compatibility; the command always waits")
 	p.addWaitTimeoutFlag(cmd.Flags())
@@ -57,9 +88,13 @@ func (p *project) addWaitTimeoutFlag(flags *pflag.FlagSet) {
 }
 
 func (p *project) newRestartCommand() *cobra.Command {
-	cmd := p.newPowerCommand("restart", "Restart services by their update policy, without their pre_start hooks",
+	cmd := p.newPowerCommand("restart", "Restart services with their files, and without their pre_start hooks",
 		func(ctx context.Context, flags *pflag.FlagSet, names []string) error {
-			r := p.newRequest(cluster.OperationRestart, names)
+			r, err := p.newPowerRequest(ctx, cluster.OperationRestart, names)
+			if err != nil {
+				return err
+			}
+
 			r.SkipsDependents = isSet(flags, "no-deps")
 			plan, err := p.operator().send(ctx, r)
 			if err != nil {
@@ -85,9 +120,7 @@ func (p *project) newRestartCommand() *cobra.Command {
 func (p *project) newStopCommand() *cobra.Command {
 	cmd := p.newPowerCommand("stop", "Stop services by scaling them to 0, dependents first",
 		func(ctx context.Context, flags *pflag.FlagSet, names []string) error {
-			r := p.newRequest(cluster.OperationStop, names)
-			r.KillAfter = readStopTimeout(flags)
-			return p.operator().run(ctx, r)
+			return p.operate(ctx, cluster.OperationStop, names, readStopTimeout(flags))
 		})
 	addStopTimeoutFlag(cmd.Flags())
 	return cmd
@@ -115,9 +148,8 @@ func (p *project) newKillCommand() *cobra.Command {
 				return p.signalServices(ctx, names, signal)
 			}
 
-			r := p.newRequest(cluster.OperationStop, names) // or the swarm would replace the tasks
-			r.KillAfter = new(time.Duration)
-			return p.operator().run(ctx, r)
+			// A stop, or the swarm would replace the tasks.
+			return p.operate(ctx, cluster.OperationStop, names, new(time.Duration))
 		})
 	cmd.Flags().StringP("signal", "s", "SIGKILL", "Signal to send; only SIGKILL also scales the services to 0")
 	return cmd

@@ -40,10 +40,10 @@ func (p *project) removeNamed(cmd *cobra.Command, names []string) error {
 
 	r := p.newRequest(cluster.OperationRemove, names)
 	r.KillAfter = readStopTimeout(cmd.Flags())
-	return p.removeServices(cmd, r, "yes")
+	return p.removeServices(cmd, r, "")
 }
 
-// removeServices removes some services after a question, which the named flag skips.
+// removeServices removes some services after a question, which the named flag skips. Without a flag, nothing is asked.
 func (p *project) removeServices(cmd *cobra.Command, r shoalapi.OperationRequest, flag string) error {
 	ctx, o := cmd.Context(), p.operator()
 	plan, err := o.planRemoval(ctx, r)
@@ -57,7 +57,7 @@ func (p *project) removeServices(cmd *cobra.Command, r shoalapi.OperationRequest
 		return nil
 	}
 
-	if !isSet(cmd.Flags(), flag) {
+	if flag != "" && !isSet(cmd.Flags(), flag) {
 		var names []string
 		for _, name := range planned {
 			names = append(names, p.shorten(name))

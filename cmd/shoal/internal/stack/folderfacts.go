@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/client"
 
@@ -80,9 +81,26 @@ func (p *project) readDeployedOutline(ctx context.Context) (compose.Outline, err
 	r, err := p.readLatestRevision(ctx)
 	files := (&compose.Bundle{Files: r.Files, Attachments: r.Attachments}).Options()
 	files.IsComposeMode = true
+	files.Profiles = slices.Concat(p.files.Profiles, strings.Split(p.files.Env["COMPOSE_PROFILES"], ","))
 	files.SetProjectName(p.name)
 	outline, _ := compose.ReadOutline(files)
 	return outline, err
+}
+
+// listInactive returns the services whose profiles are all inactive, by the folder's files or else by the deployed
+// ones.
+func (p *project) listInactive(ctx context.Context) ([]string, error) {
+	if p.hasFolder() { // most projects have no profile, and so need no question to the swarm
+		if outline, err := compose.ReadOutline(p.files); err == nil && len(outline.Profiles()) == 0 {
+			return nil, nil
+		}
+	}
+	if outline := p.readOutline(ctx); len(outline.Keys("services")) > 0 {
+		return outline.ListInactive(), nil
+	}
+
+	outline, err := p.readDeployedOutline(ctx)
+	return outline.ListInactive(), err
 }
 
 // versionSuffix ends the name of a secret or config that a newer version has replaced.

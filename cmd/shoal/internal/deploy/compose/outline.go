@@ -9,7 +9,10 @@ import (
 )
 
 // Outline is what the merged files declare, including the services of inactive profiles. The zero value is empty.
-type Outline struct{ document map[string]any }
+type Outline struct {
+	document map[string]any
+	inactive []string
+}
 
 // ReadOutline merges the files without validating them, for commands that must also work on a faulty project.
 func ReadOutline(opts Options) (Outline, error) {
@@ -20,11 +23,16 @@ func ReadOutline(opts Options) (Outline, error) {
 	if a.resolved == nil {
 		return Outline{}, report(a.sortedFindings(), io.Discard)
 	}
-	return Outline{a.resolved}, nil
+	return a.outline(), nil
 }
 
 // Outline returns what the stack's files declare.
-func (s *Stack) Outline() Outline { return Outline{s.adapter.resolved} }
+func (s *Stack) Outline() Outline { return s.adapter.outline() }
+
+func (a *adapter) outline() Outline { return Outline{a.resolved, slices.Sorted(maps.Keys(a.disabled))} }
+
+// ListInactive returns the services whose profiles are all inactive.
+func (o Outline) ListInactive() []string { return o.inactive }
 
 // Keys returns the sorted keys of a top-level section, such as "services".
 func (o Outline) Keys(section string) []string {
