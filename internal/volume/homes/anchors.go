@@ -2,7 +2,9 @@ package homes
 
 import (
 	"fmt"
+	"maps"
 	"slices"
+	"time"
 
 	"github.com/moby/moby/api/types/mount"
 
@@ -16,6 +18,44 @@ func (g *Group) CheckUnanchored() error {
 		if cluster.IsAnchor(v.Name) {
 			return fmt.Errorf("its tasks write to a folder of %s: copy that yourself, then run shoal volume move %s NODE",
 				Hostname(g.homes.snap, v.Home), Ref(g.homes.snap, v))
+		}
+	}
+	return nil
+}
+
+// findFormerAnchor returns the anchor that decides the node of a task whose own anchors are all new, or nil. A path
+// changes when a person has renamed the folder, so the task stays where its slot last had a folder, or else where a
+// service that shares the new one did. A constraint that excludes that node wins. chosen holds the task's volumes.
+func (m *Map) findFormerAnchor(t *cluster.Task, chosen []*cluster.Volume) (found *cluster.Volume) {
+	isNew := func(name string) bool { return cluster.IsAnchor(name) && m.boundVolume(slotOf(t), name) == nil }
+	anchors := slices.DeleteFunc(Names(t), func(name string) bool { return !isNew(name) })
+	isAnchored := slices.ContainsFunc(chosen, func(v *cluster.Volume) bool { return cluster.IsAnchor(v.Name) })
+	if len(anchors) == 0 || isAnchored {
+		return nil
+	}
+
+	svc, slots := m.serviceOf(t), []slot{slotOf(t)}
+	sharesAnchor := func(name string) bool { return slices.Contains(anchors, name) }
+	for _, other := range PlannedServices(m.snap, t.Labels[cluster.LabelStack]) {
+		if other.Spec.Name != t.ServiceName && slices.ContainsFunc(Names(NextTask(other, 1)), sharesAnchor) {
+			slots = append(slots, slot{other.Spec.Name, t.DataSlot()})
+		}
+	}
+
+	for _, s := range slots {
+		var latest time.Time
+		for _, name := range slices.Sorted(maps.Keys(m.byName)) {
+			b, isBound := m.bindings[slotVolume{s, name}]
+			if isBound && cluster.IsAnchor(name) && HoldsData(b.volume) && (found == nil || b.at.After(latest)) {
+				found, latest = b.volume, b.at
+			}
+		}
+
+		if found != nil {
+			if home, isMember := m.snap.Node(found.Home); isMember && !Suits(home, svc) {
+				return nil
+			}
+			return found
 		}
 	}
 	return nil

@@ -46,6 +46,14 @@ func (m *Map) Resolve(t *cluster.Task) Verdict {
 	slices.SortStableFunc(unbound, func(a, b string) int { return len(m.byName[a]) - len(m.byName[b]) })
 	for _, name := range unbound {
 		m.chooseVolume(t, name, &verdict)
+		verdict.Wait = cmp.Or(verdict.Wait, m.describeChoice(t, name))
+	}
+
+	if v := m.findFormerAnchor(t, verdict.Volumes); v != nil {
+		verdict.Volumes = append(verdict.Volumes, v)
+		if mustLeave(m.snap, m.serviceOf(t), v.Home) {
+			verdict.Leaving = append(verdict.Leaving, v)
+		}
 	}
 
 	verdict.Shared = len(verdict.Volumes) > 0 && !t.IsSide() && !m.SharesFiles(m.serviceOf(t))

@@ -60,7 +60,8 @@ func (h *volumeHome) claimData(ctx context.Context) (volume.Info, error) {
 		Epoch:  h.orders.Epoch,
 		Closed: h.orders.atLastStep(),
 		Leased: h.orders.Lease != "",
-		Wanted: h.orders.InUse || h.orders.Moving != nil,
+		// A prune takes no host folder, so it must not take the anchor that leads to one.
+		Wanted: h.orders.InUse || h.orders.Moving != nil || cluster.IsAnchor(h.orders.Name),
 	}
 
 	local, err := h.keeper.findStamped(h.orders)

@@ -7,6 +7,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func together(s *cluster.Service) {
@@ -58,6 +59,40 @@ func TestNewAnchorGoesWhereTheFolderWasWritten(t *testing.T) {
 
 	f.setAvailability("a", swarm.NodeAvailabilityDrain)
 	f.wantWaiting("db", 1, "write to a folder of a")
+}
+
+func TestAServiceStaysWithItsFolderWhenThePathChanges(t *testing.T) {
+	before, after := mounts(cluster.AnchorName("shop", "/srv")), mounts(cluster.AnchorName("shop", "/big"))
+	newRemoved := func(t *testing.T) fixture {
+		f := newDatabase(t, composed, before)
+		f.deploy("busy", 3, constraint("node.id==a"))
+		f.remove(plantest.Get[*cluster.Service](f.Swarm, "db"))
+		return f
+	}
+
+	t.Run("with a new reader that starts first", func(t *testing.T) {
+		f := newRemoved(t)
+		f.deploy("db", 0, composed, after)
+		f.deploy("reader", 1, composed, after)
+		f.update("db", replicas(1))
+		f.wantOn("reader", "a")
+		f.wantOn("db", "a")
+	})
+	t.Run("on a drained node, until a move", func(t *testing.T) {
+		f := newRemoved(t)
+		f.setAvailability("a", swarm.NodeAvailabilityDrain)
+		f.deploy("db", 1, composed, after)
+		f.wantWaiting("db", 1, "copy that yourself, then run shoal volume move shop_host-folder.srv NODE")
+
+		f.request(cluster.SourceHome, "b")
+		f.finish(copying, last)
+		f.wantOn("db", "b")
+	})
+	t.Run("unless a constraint names another node", func(t *testing.T) {
+		f := newRemoved(t)
+		f.deploy("db", 1, composed, after, constraint("node.id==c"))
+		f.wantOn("db", "c")
+	})
 }
 
 func TestSingleVolumeBesideThoseOfReplicas(t *testing.T) {
