@@ -32,6 +32,9 @@ type Volume struct {
 	// Users lists the slots that last ran with this data, and UsedAt is the latest of their times.
 	Users  []VolumeUser `json:",omitempty"`
 	UsedAt time.Time    `json:"UsedAt,omitzero"`
+	// RemovedOn is the ID of a node on which a user has removed a volume of this name and owner while this one was left
+	// over. It keeps this one from taking that one's place, until a task runs with it again.
+	RemovedOn string `json:",omitempty"`
 
 	Settings VolumeSettings `json:"Settings,omitzero"`
 	// Declared holds the mounts' labels as last applied to Settings. A label overrides `volume update` only when it
@@ -103,6 +106,8 @@ const (
 
 	// SourceAside is the data of an earlier epoch, which the target has set aside.
 	SourceAside MoveSource = "aside"
+	// SourceTarget is a volume of the same name that a person has filled on the target.
+	SourceTarget MoveSource = "target"
 )
 
 // MoveStep is how far a move has come.
@@ -190,8 +195,8 @@ type VolumeReport struct {
 	// CopyErr is why the latest attempt to copy failed. DiskFault means that the cause is this node's disk.
 	CopyErr   string `json:",omitempty"`
 	DiskFault bool   `json:",omitempty"`
-	// IsObstructed means that a node with a copy cannot take the volume over, because a user's disk is mounted in its
-	// place there, and has other files.
+	// IsObstructed means that a holder or a target has other files in the volume's place, which Shoal does not replace:
+	// in a volume that the swarm has never tracked, or on a user's disk.
 	IsObstructed bool `json:",omitempty"`
 
 	// Move is the ID of the move that Done, Pause and MoveErr refer to.

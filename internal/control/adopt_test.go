@@ -24,7 +24,7 @@ func TestAnAdoptedVolumeKeepsItsSlots(t *testing.T) {
 		return nil
 	})
 	if err == nil {
-		err = c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "files", Node: "again"})
+		_, err = c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "files", Node: "again"})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -41,18 +41,40 @@ func TestAdoptingForSlots(t *testing.T) {
 	req := cluster.VolumeRequest{Volume: "files", Node: "dead"}
 	for _, slot := range []string{"db", "db.0", ".1", "db.-1", "db.99999999999"} {
 		req.Slots = []string{slot}
-		if err := c.AdoptVolume(t.Context(), req); !errdefs.IsInvalidArgument(err) {
+		if _, err := c.AdoptVolume(t.Context(), req); !errdefs.IsInvalidArgument(err) {
 			t.Errorf("slot %q: got %v, want an invalid argument", slot, err)
 		}
 	}
 
 	req.Slots = []string{"shop.db.2", "shop.db.2"}
-	if err := c.AdoptVolume(t.Context(), req); err != nil {
+	if _, err := c.AdoptVolume(t.Context(), req); err != nil {
 		t.Fatal(err)
 	}
 
 	v, _ := s.Snapshot().VolumeAt("dead", "files")
 	if len(v.Users) != 1 || v.Users[0].Service != "shop.db" || v.Users[0].Slot != 2 || v.Users[0].At.IsZero() {
 		t.Errorf("got the users %+v, want slot 2 of shop.db, with a time", v.Users)
+	}
+}
+
+func TestAdoptingReplacesALostVolume(t *testing.T) {
+	c, s := newVolumeControl(t)
+	_, err := s.Update(t.Context(), func(tx *store.Tx) error {
+		tx.Write(store.Create(&cluster.Volume{ID: "v4", Name: "files", Home: "dead", Epoch: 1}))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	id, err := c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "files", Node: "c"})
+	v, _ := s.Snapshot().VolumeAt("dead", "files")
+	if m := v.Moving; err != nil || m == nil || m.ID != id || m.To != "c" || m.Source != cluster.SourceTarget {
+		t.Errorf("got %v and the move %+v, want move %q to take the files on c", err, m, id)
+	}
+
+	// Its replica is all that is left of db, so only `volume forget`, which asks, gives that up.
+	if id, err := c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "db", Node: "c"}); id != "" || err != nil {
+		t.Errorf("got the move %q and %v for a volume with a replica, want neither", id, err)
 	}
 }

@@ -121,12 +121,12 @@ func TestAnAdoptedVolumeKeepsItsBackups(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if err := c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "other", Node: "dead"}); err != nil {
+	if _, err := c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "other", Node: "dead"}); err != nil {
 		t.Errorf("the hostname of a lost node does not lead to its successor: %v", err)
 	}
 
 	for node, want := range map[string]string{"again": "off", "b": "off", "c": ""} {
-		if err := c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "files", Node: node}); err != nil {
+		if _, err := c.AdoptVolume(t.Context(), cluster.VolumeRequest{Volume: "files", Node: node}); err != nil {
 			t.Fatal(err)
 		}
 		if v, _ := s.Snapshot().VolumeAt(node, "files"); v.Settings.Backup.Place != want {

@@ -136,11 +136,14 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s, old *cluster.Servi
 	return warnings
 }
 
+// VolumeElsewhere is the result of [Control.FindVolumeElsewhere].
+type VolumeElsewhere = homes.Elsewhere
+
 // FindVolumeElsewhere returns [homes.FindElsewhere]. It does not wait for a leader, and only a manager knows any.
-func (c *Control) FindVolumeElsewhere(_ context.Context, name, nodeID string) ([]string, error) {
+func (c *Control) FindVolumeElsewhere(_ context.Context, name, nodeID string) (VolumeElsewhere, error) {
 	snap := c.Replica()
 	if snap == nil {
-		return nil, nil
+		return VolumeElsewhere{}, nil
 	}
 	return homes.FindElsewhere(snap, name, nodeID), nil
 }

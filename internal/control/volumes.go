@@ -333,9 +333,27 @@ func leaveOutOfBackups(view visible.View, tx *store.Tx, req cluster.VolumeReques
 }
 
 // AdoptVolume records a volume that was filled by hand. The request's slots go there, or else the first service to
-// mount its name. The record is dropped again if the node reports that it has no such volume.
-func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error {
-	return c.createVolume(ctx, req, nil)
+// mount its name. The record is dropped again if the node reports that it has no such volume. Without slots, it begins
+// a move instead if the volume replaces another, and returns its ID; see [homes.FindReplaced].
+func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
+	_, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return "", err
+	}
+
+	var old *cluster.Volume
+	if n, err := findNodeForData(snap, req.Node); err == nil && len(req.Slots) == 0 {
+		old = homes.FindReplaced(snap, n, req.Volume)
+	}
+	if old == nil {
+		return "", c.createVolume(ctx, req, nil)
+	}
+
+	req.Volume = old.ID
+	return c.beginMove(ctx, req, cluster.SourceTarget, func(_ *store.Tx, g *homes.Group, to *cluster.Node) error {
+		*g = *g.Only(func(v *cluster.Volume) bool { return v.ID == old.ID })
+		return g.CheckVacancy(to)
+	})
 }
 
 // createVolume records a volume without an owner. restore, if not nil, is the move that is to fill it.

@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // homesBackend implements [httpapi.SwarmVolumes].
@@ -16,7 +17,7 @@ type homesBackend struct {
 }
 
 // FindVolumeElsewhere asks a manager if this node is a worker, which knows only its own volumes.
-func (b homesBackend) FindVolumeElsewhere(ctx context.Context, name, nodeID string) (hostnames []string, err error) {
+func (b homesBackend) FindVolumeElsewhere(ctx context.Context, name, nodeID string) (found homes.Elsewhere, err error) {
 	m := b.node.member.Load()
 	if m == nil || b.Replica() != nil {
 		return b.Control.FindVolumeElsewhere(ctx, name, nodeID)
@@ -24,9 +25,9 @@ func (b homesBackend) FindVolumeElsewhere(ctx context.Context, name, nodeID stri
 
 	l := m.link.Load()
 	if l == nil {
-		return nil, errdefs.ErrUnavailable.WithMessage("there is no connection to a manager")
+		return found, errdefs.ErrUnavailable.WithMessage("there is no connection to a manager")
 	}
 
-	err = rpc.Post(ctx, l.Client(), rpc.PathVolumeHomes, name, &hostnames)
-	return hostnames, err
+	err = rpc.Post(ctx, l.Client(), rpc.PathVolumeHomes, name, &found)
+	return found, err
 }

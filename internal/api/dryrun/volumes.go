@@ -103,6 +103,10 @@ func describeMove(m *cluster.VolumeMove, hasData bool) (work shoalapi.DryRunChan
 			"Not checked: whether the node has room for another copy.",
 		}
 
+	case cluster.SourceTarget:
+		work.Action = "restore"
+		work.Notes = []string{"Its tasks would restart with that node's files. Their present data would be set aside."}
+
 	case cluster.SourceEmpty:
 		work.Action = "empty"
 		work.Notes = []string{"Its tasks would restart with an empty volume."}

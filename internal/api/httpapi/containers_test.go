@@ -12,17 +12,24 @@ import (
 
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/fake"
 )
 
-// dataOnNode2 is a swarm that has the volumes data and stray on node2.
+// dataOnNode2 is a swarm that has its volumes on node2.
 type dataOnNode2 struct{ volumeBackend }
 
 // volumeBackend can be embedded without hiding the method that has the name of its interface.
 type volumeBackend = httpapi.SwarmVolumes
 
-func (dataOnNode2) FindVolumeElsewhere(_ context.Context, name, _ string) ([]string, error) {
-	return map[string][]string{"data": {"node2"}, "stray": {"node2"}}[name], nil
+func (dataOnNode2) FindVolumeElsewhere(_ context.Context, name, _ string) (control.VolumeElsewhere, error) {
+	node2 := []string{"node2"}
+	return map[string]control.VolumeElsewhere{
+		"data":    {Hostnames: node2, IsComposeMode: true},
+		"stray":   {Hostnames: node2, IsComposeMode: true},
+		"lost":    {Hostnames: node2, IsComposeMode: true, IsLost: true},
+		"swarmed": {Hostnames: node2},
+	}[name], nil
 }
 
 func TestAContainerGetsNoEmptyNamesakeOfTheSwarmsVolume(t *testing.T) {
@@ -39,6 +46,8 @@ func TestAContainerGetsNoEmptyNamesakeOfTheSwarmsVolume(t *testing.T) {
 		{`"Binds":["data:/d:ro"]`, 400, "shoal --node node2"},
 		{`"Mounts":[{"Type":"volume","Source":"data","Target":"/d"}]`, 400, "shoal volume create data"},
 		{`"Binds":["stray:/d"]`, 201, "gets another volume of that name"},
+		{`"Binds":["lost:/d"]`, 201, "shoal volume adopt"},
+		{`"Binds":["swarmed:/d"]`, 201, "shoal --node node2"},
 		{`"Binds":["other:/d"]`, 201, `"Warnings":[]`},
 	} {
 		body := fmt.Sprintf(`{"Image":"hello:1","HostConfig":{%s}}`, c.mounts)

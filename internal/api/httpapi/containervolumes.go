@@ -16,9 +16,10 @@ import (
 // volumeHomesTimeout bounds how long a worker's new container waits for a manager.
 const volumeHomesTimeout = 2 * time.Second
 
-// checkVolumeHomes refuses to create an empty volume for a container if the swarm has that volume's data on another
-// node. A backup with `run -v` would succeed and save nothing. If this node has a namesake already, it only warns.
-// So does a worker that cannot ask a manager, since it must be able to run containers alone.
+// checkVolumeHomes refuses to create an empty volume for a container if a stack in the mode "compose" has that volume's
+// data on another node. A backup with `run -v` would succeed and save nothing. It only warns where the container may
+// be a restore by hand: in the mode "swarm", if the data is lost, and if this node has a namesake already. So does a
+// worker that cannot ask a manager, since it must be able to run containers alone.
 func (a *api) checkVolumeHomes(ctx context.Context, config *container.HostConfig) (warnings []string, _ error) {
 	names := listNamedVolumes(config)
 	if len(names) == 0 || a.Homes == nil || a.Swarm == nil || a.Volumes == nil {
@@ -35,22 +36,27 @@ func (a *api) checkVolumeHomes(ctx context.Context, config *container.HostConfig
 
 	info := a.Swarm.Info(ctx)
 	for _, name := range names {
-		nodes, err := a.Homes.FindVolumeElsewhere(asking, name, info.NodeID)
+		found, err := a.Homes.FindVolumeElsewhere(asking, name, info.NodeID)
 		if err != nil && isNew(name) {
 			warnings = append(warnings, fmt.Sprintf("the container gets a new, empty volume %s, "+
 				"and no manager could tell whether the swarm has that volume's data on another node", name))
 		}
+		nodes := found.Hostnames
 		if len(nodes) == 0 {
 			continue
 		}
 
 		problem := fmt.Sprintf("the swarm's volume %s is on %s", name, text.ListSome(nodes, 3))
 		advice := fmt.Sprintf("to use that data, repeat the command with 'shoal --node %s'", nodes[0])
+		if found.IsLost {
+			advice = fmt.Sprintf("that data is lost, and to go on with this volume, run 'shoal volume adopt %s %s'",
+				info.NodeID, name)
+		}
 		if !info.ControlAvailable {
 			advice += " on a manager"
 		}
 
-		if isNew(name) {
+		if found.IsComposeMode && !found.IsLost && isNew(name) {
 			return nil, invalidArgument("%s, and the container would get an empty one: %s; "+
 				"for a separate volume on this node, first run 'shoal volume create %s'", problem, advice, name)
 		}

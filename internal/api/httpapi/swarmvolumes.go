@@ -6,6 +6,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/control"
 )
 
 // SwarmVolumes manages the volumes whose data the swarm keeps track of. Errors are as for [Control].
@@ -18,11 +19,12 @@ type SwarmVolumes interface {
 type VolumeRecords interface {
 	// SwarmVolumes describes the volume that ref names, or all if it is empty.
 	SwarmVolumes(ctx context.Context, ref string) ([]cluster.VolumeStatus, error)
-	// FindVolumeElsewhere returns the hostnames of the nodes with a volume's data, unless the given node is among them.
+	// FindVolumeElsewhere returns the nodes with a volume's data, unless the given node is among them.
 	// It returns an error on a worker that gets no answer from a manager.
-	FindVolumeElsewhere(ctx context.Context, name, nodeID string) ([]string, error)
+	FindVolumeElsewhere(ctx context.Context, name, nodeID string) (control.VolumeElsewhere, error)
 	UpdateVolume(ctx context.Context, req cluster.VolumeRequest) error
-	AdoptVolume(ctx context.Context, req cluster.VolumeRequest) error
+	// AdoptVolume returns the ID of a move if the volume replaces another, and otherwise "".
+	AdoptVolume(ctx context.Context, req cluster.VolumeRequest) (string, error)
 	// BackUpVolume asks for a backup, and returns the number that [cluster.BackupState.Answered] will reach.
 	BackUpVolume(ctx context.Context, req cluster.VolumeRequest) (uint64, error)
 	ForgetVolume(ctx context.Context, req cluster.VolumeRequest) error
@@ -47,11 +49,11 @@ func (a *api) swarmVolumeRoutes() []route {
 		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))).onLeader().previewable().
 			describe("updateVolume", "Changes a volume's `Settings`").
 			takes(cluster.VolumeRequest{}).returns(struct{}{}),
-		post(shoalapi.PathVolumeAdopt, with(a.changeVolume(SwarmVolumes.AdoptVolume))).onLeader().previewable().
+		post(shoalapi.PathVolumeAdopt, with(a.beginMove(SwarmVolumes.AdoptVolume))).onLeader().previewable().
 			describe("adoptVolume",
 				"Makes the swarm track a volume that exists on `Node`. `Slots`, such as `[\"db.2\"]`, names the "+
-					"replicas whose data it is").
-			takes(cluster.VolumeRequest{}).returns(struct{}{}),
+					"replicas whose data it is. If it replaces a volume that is lost or cannot move, a move begins").
+			takes(cluster.VolumeRequest{}).returns(shoalapi.MoveStarted{}),
 		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))).onLeader().previewable().
 			describe("forgetVolume", "Makes the swarm forget where a volume's data is").
 			takes(cluster.VolumeRequest{}).returns(struct{}{}),

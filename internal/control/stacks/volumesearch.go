@@ -358,7 +358,7 @@ func (d draft) hostHasVolume(ctx context.Context, name string) bool {
 // adoptVolumes makes the swarm track volumes. The plan has checked that the user may mount them.
 func (d draft) adoptVolumes(ctx context.Context, adoptions []cluster.VolumeRequest) error {
 	for _, request := range adoptions {
-		if err := d.AdoptVolume(roles.WithoutPerson(ctx), request); err != nil {
+		if _, err := d.AdoptVolume(roles.WithoutPerson(ctx), request); err != nil {
 			return failedTo("adopt volume", request.Volume, err)
 		}
 	}

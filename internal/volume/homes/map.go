@@ -206,7 +206,7 @@ func (m *Map) bind(t *cluster.Task, nodeID string) {
 		}
 
 		if t.CreatedAt.After(v.UsedAt) {
-			v.UsedAt = t.CreatedAt
+			v.UsedAt, v.RemovedOn = t.CreatedAt, ""
 			m.amended[v] = true
 		}
 

@@ -133,7 +133,7 @@ func findSuccessor(snap *store.Snapshot, nodeID string) string {
 // describeWayOut completes "To …" with the best way to go on without a lost volume's home.
 func describeWayOut(snap *store.Snapshot, v *cluster.Volume) string {
 	ref, copies := Ref(snap, v), Recoverable(v)
-	lastResort := "start empty: shoal volume forget " + ref
+	lastResort := "give it up: shoal volume forget " + ref
 	if v.BackupState().ID != "" || awaitsRestore(v) {
 		lastResort = "go on with a backup: shoal volume restore --to NODE " + ref
 	}

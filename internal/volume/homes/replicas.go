@@ -193,6 +193,16 @@ func (m *Map) splitRisks(svc *cluster.Service) (risks []Risk) {
 			}
 		}
 
+		if other := m.findSplitOff(svc, name); other != nil && len(hosts) > 0 {
+			risks = append(risks, Risk{
+				Text: fmt.Sprintf("%s does not share volume %s with the stack that uses that name on %s",
+					svc.Spec.Name, name, Hostname(m.snap, other.Home)),
+				Remedy: fmt.Sprintf("merge the files and forget one volume, or accept it with label %s=%s",
+					cluster.LabelData, cluster.DataFollow),
+				Command: listVolumes,
+			})
+		}
+
 		if len(hosts) > 1 {
 			risks = append(risks, Risk{
 				Text: fmt.Sprintf("the replicas of %s have different data in volume %s on %s",

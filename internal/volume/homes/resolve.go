@@ -112,7 +112,7 @@ func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 		return cmp.Or(order.TrueFirst(a.Home == near, b.Home == near), b.UsedAt.Compare(a.UsedAt))
 	})
 
-	if own != nil && HoldsData(own) && !m.shouldStopSharing(t, own, free) {
+	if own != nil && HoldsData(own) && !m.wouldReplaceRemoved(t, own) && !m.shouldStopSharing(t, own, free) {
 		return slices.Insert(free, 0, own)
 	}
 	if len(free) > 0 {
@@ -134,7 +134,7 @@ func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 // needs are taken, and the rest are free.
 func (m *Map) otherVolumes(t *cluster.Task, name string, own *cluster.Volume) (free, taken []*cluster.Volume) {
 	for _, v := range m.byName[name] {
-		if v == own || !HoldsData(v) || !m.belongsTo(v, m.serviceOf(t)) {
+		if v == own || !HoldsData(v) || !m.belongsTo(v, m.serviceOf(t)) || m.wouldReplaceRemoved(t, v) {
 			continue
 		}
 
@@ -165,7 +165,7 @@ func (m *Map) belongsTo(v *cluster.Volume, svc *cluster.Service) bool {
 		return true
 	}
 	if isForeign(v, svc) {
-		return findOnlyData(m.byName[v.Name]) == v && mayBorrow(m.snap, v, svc)
+		return borrows(m.snap, m.byName[v.Name], v, svc)
 	}
 	if _, member := store.Get[*cluster.Node](m.snap, v.Home); !member {
 		return true // it may have been the only node that suited both
@@ -256,6 +256,9 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 	wayOut, home := describeWayOut(snap, v), Hostname(snap, v.Home)
 	namesake := findNamesake(snap, home)
 	rejoined := namesake != "" && !IsUp(snap, v.Home)
+	if !rejoined && MayAdopt(snap, v) {
+		wayOut += ". Or use files that you have restored: shoal volume adopt NODE " + v.Name
+	}
 
 	switch _, member := store.Get[*cluster.Node](snap, v.Home); {
 	case rejoined && isAdopted(snap, namesake, v.Name):
@@ -263,7 +266,7 @@ func DescribeLoss(snap *store.Snapshot, v *cluster.Volume) string {
 			"shoal volume forget %s", home, v.ID)
 	case rejoined:
 		return fmt.Sprintf("was on an earlier node named %s. If it is still there: shoal volume adopt %s %s, "+
-			"then shoal volume forget %s. Or %s", home, namesake, v.Name, v.ID, wayOut)
+			"then shoal volume forget %s. Or, if it is not, %s", home, namesake, v.Name, v.ID, wayOut)
 	case !member:
 		return fmt.Sprintf("was on %s, which has left the swarm. To %s", home, wayOut)
 	case v.HomeReport().Missing && awaitsRestore(v):

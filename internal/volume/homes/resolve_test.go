@@ -66,7 +66,7 @@ func TestWhatATaskDoesAboutItsHome(t *testing.T) {
 		"down": {
 			given:   func(w world) { w.setDown("a") },
 			volumes: "a:data",
-			wait:    "is on a, which is down. Wait for it, or start empty: shoal volume forget data",
+			wait:    "is on a, which is down. Wait for it, or give it up: shoal volume forget data",
 		},
 		"down, with a copy": {
 			given:   func(w world) { w.changeVolume("a:data", copiedTo("b", w.Now)); w.setDown("a") },

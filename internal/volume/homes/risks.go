@@ -161,7 +161,7 @@ func describeFutileCopies(snap *store.Snapshot, v *cluster.Volume) string {
 
 	candidates := slices.DeleteFunc(slices.Clone(v.CopyOn), func(id string) bool { return v.Reports[id].IsObstructed })
 	if len(candidates) == 0 {
-		return fmt.Sprintf(verdict+"its replica is on %s, where a disk with other files is mounted for the volume. "+
+		return fmt.Sprintf(verdict+"its replica is on %s, where a volume of that name or its disk has other files. "+
 			"Move those files elsewhere, or unmount the disk", Hostname(snap, v.CopyOn[0]))
 	}
 

@@ -200,11 +200,7 @@ func (a *assignment) reconcile(ctx context.Context) error {
 		return err
 	}
 
-	var obstacle error
-	if a.orders.isHolder() {
-		_, obstacle = a.keeper.judgeOwnDisk(a.orders)
-	}
-
+	isObstructed := a.checkObstacles(ctx)
 	a.state.updateReport(func(report *cluster.VolumeReport) {
 		dropEarlierOutcomes(report, a.orders)
 		report.Epoch = a.orders.Epoch
@@ -212,7 +208,7 @@ func (a *assignment) reconcile(ctx context.Context) error {
 		report.Vanished = errors.Is(claimErr, errVanished)
 		report.External = local.External
 		report.Aside = aside
-		report.IsObstructed = obstacle != nil
+		report.IsObstructed = isObstructed
 	})
 
 	if move := a.orders.Moving; a.home != nil && move != nil && move.Source != cluster.SourceCopy {

@@ -31,6 +31,9 @@
 // Until step 4, an error in the report of the home or the target ends the move, and the data stays where it was. A
 // recovery is a move whose target marks the copy that it has as final. In a restore, it fills the copy from a backup.
 //
+// A planned move or a failover ends if the target has files under the volume's name that the swarm has never tracked.
+// Another kind of move adopts such files: it copies nothing, and the former home keeps its data for good.
+//
 // # A copy
 //
 // At the volume's interval, a holder pulls passes while the containers run. Unless the last found no change, it pulls
@@ -72,6 +75,7 @@
 //	home.go        the home claims and stamps its data; lease.go renews its lease
 //	serve.go       the home answers pullers; freeze.go freezes companions together
 //	target.go      the target's steps; restore.go has those of a restore
+//	byhand.go      files that a person has put under the volume's name
 //	owndisk.go     a move or a restore onto a disk that a user has mounted for the volume
 //	holder.go      the holder's schedule
 //	pull.go        a puller's requests; round.go makes rounds of them

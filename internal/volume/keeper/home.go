@@ -124,7 +124,7 @@ func (k *Keeper) restamp(ctx context.Context, local volume.Info, stamp volume.St
 }
 
 // obtainData returns the data of an epoch that has no stamped volume: at first whatever has the name, later what a
-// move has brought. A volume that was removed and created again does not count.
+// move has brought or adopted. A volume that was removed and created again does not count.
 func (h *volumeHome) obtainData(ctx context.Context, stamp volume.Stamp) (volume.Info, error) {
 	last := h.state.currentReport()
 	reported := last.Epoch == h.orders.Epoch
@@ -136,6 +136,7 @@ func (h *volumeHome) obtainData(ctx context.Context, stamp volume.Stamp) (volume
 		return volume.Info{}, err
 	case n.Left >= h.orders.Epoch:
 		return volume.Info{}, errMovedOn
+	case n.Held != h.orders.Epoch && n.Adopted == h.orders.Epoch: // the volume is in place
 	case n.Held != h.orders.Epoch && h.state.awaitsOwnDisk(h.orders):
 		if err := h.installOnOwnDisk(ctx, n.Settings, stamp); err != nil {
 			return volume.Info{}, err

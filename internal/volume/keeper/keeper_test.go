@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/durable/durabletest"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
@@ -21,9 +22,16 @@ import (
 func hasAside(r report) bool { return len(r.Aside) > 0 }
 func caughtUp(r report) bool { return r.Done != "" }
 
+// writeForgotten leaves a volume whose record a user has deleted.
+func (n *testNode) writeForgotten(name, content string) {
+	n.write(name, content)
+	v, _ := n.store.Describe(name)
+	must(n.swarm.t, n.store.SetStamp(v, volume.Stamp{ID: "forgotten"}))
+}
+
 func TestMoveThereAndBack(t *testing.T) {
 	s := newSwarm(t)
-	s.b.write("db", "unrelated")
+	s.b.writeForgotten("db", "unrelated")
 	s.beginMove(s.b, cluster.SourceHome)
 	s.b.waitReport("b has caught up", caughtUp)
 	s.a.write("db", "2")
@@ -102,8 +110,8 @@ func TestCanceledMoveIsNotReused(t *testing.T) {
 
 func TestContainersThatEndAMove(t *testing.T) {
 	s := newSwarm(t)
+	s.b.writeForgotten("db", "1")
 	for _, n := range []*testNode{s.a, s.b} {
-		n.write("db", "1")
 		must(t, n.run("plain", "db"))
 		s.beginMove(s.b, cluster.SourceHome)
 		n.waitReport("the container is named", func(r report) bool { return strings.Contains(r.MoveErr, "plain") })

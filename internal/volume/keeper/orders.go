@@ -51,6 +51,7 @@ type moveOrders struct {
 
 	Checkpoint string
 	AsideEpoch uint64
+	Requested  bool
 }
 
 // ordersFor returns a node's orders, in a form in which equal ones are deeply equal: no time zone, no empty slice.
@@ -88,6 +89,7 @@ func ordersFor(node string, record protocol.Volume) orders {
 
 			Checkpoint: m.Checkpoint,
 			AsideEpoch: m.AsideEpoch,
+			Requested:  m.Requested,
 		}
 	}
 

@@ -41,7 +41,7 @@ func (a *assignment) reportLaterHome(ctx context.Context, claimErr error) {
 // forgetLaterEpochs lets the target of a move begin an epoch whose number it had before the record was set back.
 func (s *volumeState) forgetLaterEpochs(current uint64) error {
 	return s.updateNotes(func(n *notes) bool {
-		later := max(n.Held, n.Left) > current
+		later := max(n.Held, n.Left, n.Adopted) > current
 		*n = notes{Settings: n.Settings}
 		return later
 	})

@@ -37,6 +37,8 @@ type notes struct {
 	Left uint64 `json:",omitempty"`
 	// LeftFor is the node that was the home when the data was put aside.
 	LeftFor string `json:",omitempty"`
+	// Adopted is an epoch that begins with the volume that the node has under the name, and not with its copy.
+	Adopted uint64 `json:",omitempty"`
 	// DiskNoted means that the engine has been told which directory holds the data. Version 0.2.0 did not do that.
 	DiskNoted bool `json:",omitempty"`
 	// Settings are those of the home's volume.

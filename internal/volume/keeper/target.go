@@ -42,12 +42,18 @@ func newMoveTarget(a *assignment, images []protocol.Image) *moveTarget {
 // receiveStep does what the step asks of the target, and reports it as done. An error ends the move.
 func (t *moveTarget) receiveStep(ctx context.Context) error {
 	move, done := t.orders.Moving, t.state.currentReport().Done
+	if t.state.currentReport().MoveErr != "" { // the managers are about to end the move
+		return nil
+	}
 	if done == "" {
 		t.state.received.Store(0)
 	}
 
 	if err := t.checkNameFree(ctx); err != nil {
 		return err
+	}
+	if move.Source == cluster.SourceTarget {
+		return t.adoptLocalData()
 	}
 
 	usesOwnDisk, err := t.keeper.judgeOwnDisk(t.orders)

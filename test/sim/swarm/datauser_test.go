@@ -113,7 +113,7 @@ func (r *dataRun) listVolumes() (all []cluster.VolumeStatus) {
 
 var (
 	// waysOut splits a problem's text into its alternatives, each of which is one or more commands.
-	waysOut        = regexp.MustCompile(`\. Or |, or `)
+	waysOut        = regexp.MustCompile(`\. Or,? |, or `)
 	advisedCommand = regexp.MustCompile(`shoal volume (adopt|recover|move|forget) ([\w:]+)(?: (\w+))?`)
 )
 
@@ -135,7 +135,7 @@ func (r *dataRun) followAdvice() {
 
 // takeWay runs the commands in the text until one fails, and reports whether the first has succeeded.
 func (r *dataRun) takeWay(lost cluster.VolumeStatus, way string) (begun bool) {
-	if strings.Contains(way, "start empty") && !r.agreeToStartEmpty(lost) {
+	if strings.Contains(way, "give it up") && !r.agreeToStartEmpty(lost) {
 		return false
 	}
 
@@ -167,7 +167,8 @@ func (r *dataRun) runAdvised(lost cluster.VolumeStatus, verb, arg, secondArg str
 	case "adopt": // "if it is still there"
 		h := r.oracle.hosts[arg]
 		req := cluster.VolumeRequest{Volume: secondArg, Node: arg}
-		return readWrite(h.dataDir(secondArg)) != write{} && r.command(http.MethodPost, shoalapi.PathVolumeAdopt, req)
+		isThere := h != nil && readWrite(h.dataDir(secondArg)) != write{} // this user restores nothing by hand
+		return isThere && r.command(http.MethodPost, shoalapi.PathVolumeAdopt, req)
 	case "recover":
 		return r.recoverVolume(lost)
 	case "move":

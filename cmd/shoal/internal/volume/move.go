@@ -92,8 +92,8 @@ func warnOfNamesakes(ctx context.Context, dockerCLI command.Cli, req cluster.Vol
 		var found struct{ Name string }
 		_, err := daemon.DoJSON(ctx, target, http.MethodGet, "/volumes/"+v.Name, maxListSize, &found)
 		if err == nil {
-			printWarnings(dockerCLI.Err(), []string{fmt.Sprintf("%[1]s has another volume %[2]s. A move keeps any "+
-				"data in it as %[2]s@NUMBER: see 'shoal --node %[1]s volume ls'", req.Node, v.Name)})
+			printWarnings(dockerCLI.Err(), []string{fmt.Sprintf("%[1]s has another volume %[2]s. If that was "+
+				"forgotten, a move keeps its data as %[2]s@NUMBER. Other files in it stop the move", req.Node, v.Name)})
 		}
 	}
 }
@@ -181,6 +181,9 @@ func (w *moveWatcher) report(ctx context.Context, all []cluster.VolumeStatus) (d
 		fmt.Fprintf(w.cli.Out(), "%s is restored on %s.\n", names, first.LastMove.Node)
 		w.warnOfUnreadSettings(ctx, first)
 		return true, nil
+	case isThis(first.LastMove) && first.LastMove.Source == cluster.SourceTarget:
+		fmt.Fprintf(w.cli.Out(), "The tasks of %s go on with the files on %s.\n", names, first.LastMove.Node)
+		return true, nil
 	case isThis(first.LastMove):
 		fmt.Fprintf(w.cli.Out(), "The data of %s is on %s now.\n", names, first.LastMove.Node)
 		w.warnOfLostCheckpoints(volumes)
@@ -236,7 +239,7 @@ func describeStep(names string, v cluster.VolumeStatus) string {
 		return fmt.Sprintf("Preparing the replica of %s on %s.", names, m.Node)
 	case m.Source == cluster.SourceBackup && m.Step == cluster.StepCopying:
 		return fmt.Sprintf("Fetching the backup to %s.", m.Node)
-	case m.Source == cluster.SourceBackup:
+	case m.Source == cluster.SourceBackup, m.Source == cluster.SourceTarget:
 		return "Putting it in place."
 	case m.Step == cluster.StepCopying:
 		return fmt.Sprintf("Copying %s to %s while tasks run.", names, m.Node)

@@ -94,7 +94,10 @@ func newAdoptCommand(dockerCLI command.Cli) *cobra.Command {
 		Use:   "adopt [OPTIONS] NODE VOLUME",
 		Short: "Register a volume whose data you copied to a node yourself",
 		Long: `Register a volume whose data you copied to a node yourself. The next task that
-mounts a volume with this name, and has no data yet, starts on that node.`,
+mounts a volume with this name, and has no data yet, starts on that node.
+
+If the swarm's volume of this name is lost, or could not move to that node, its
+tasks go on with your data. The former node keeps its data as VOLUME@NUMBER.`,
 		Args: cli.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Node, req.Volume = args[0], args[1]
@@ -120,10 +123,16 @@ func runAdopt(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequ
 	if _, err := api.VolumeInspect(ctx, req.Volume, client.VolumeInspectOptions{}); err != nil {
 		return fmt.Errorf("looking for volume %s on node %s: %w", req.Volume, req.Node, err)
 	}
-	if err := postAndEcho(ctx, dockerCLI, shoalapi.PathVolumeAdopt, req); err != nil {
+
+	moveID, err := post(ctx, dockerCLI, shoalapi.PathVolumeAdopt, req)
+	if err != nil {
 		return err
 	}
+	if moveID != "" {
+		return watchMove(ctx, dockerCLI, moveID)
+	}
 
+	fmt.Fprintln(dockerCLI.Out(), req.Volume)
 	for _, v := range known {
 		if v.Name == req.Volume && len(v.UsedBy) > 0 && len(req.Slots) == 0 {
 			fmt.Fprintf(dockerCLI.Err(), "%s keeps to its data on %s until you run: shoal volume forget %s\n",
@@ -150,7 +159,8 @@ longer recover the volume from its replicas.`,
 			}
 
 			if !yes {
-				question := fmt.Sprintf("Tasks will start without the data of %s on %s.", v.Name, v.Home)
+				all, _ := fetchVolumes(cmd.Context(), dockerCLI, "") // it only words the question
+				question := describeForgetting(v, all)
 				if len(v.Copies) > 0 {
 					question += "\nIts replicas can no longer be recovered."
 				}
@@ -165,6 +175,16 @@ longer recover the volume from its replicas.`,
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "Do not ask for confirmation")
 	return cmd
+}
+
+// describeForgetting says what the volume's tasks get instead. A machine that has joined again has its old hostname.
+func describeForgetting(v *cluster.VolumeStatus, all []cluster.VolumeStatus) string {
+	for _, other := range all {
+		if other.Name == v.Name && other.ID != v.ID && other.Home == v.Home && v.Lost && !other.Lost {
+			return fmt.Sprintf("Tasks will go on with the data of %s that was adopted on %s.", v.Name, other.Home)
+		}
+	}
+	return fmt.Sprintf("Tasks will start without the data of %s on %s.", v.Name, v.Home)
 }
 
 // fetchUnambiguous is like [fetchVolume], but does not take a name of several volumes to mean the one in use.

@@ -103,7 +103,7 @@ func chooseCopy(v *cluster.VolumeStatus, from string) (cluster.CopyStatus, error
 			from, v.Name, copies)
 	}
 
-	wayOut := "start empty: shoal volume forget"
+	wayOut := "give it up: shoal volume forget"
 	if v.Backup.ID != "" {
 		wayOut = "use a backup: shoal volume restore --to NODE"
 	}

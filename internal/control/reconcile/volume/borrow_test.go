@@ -26,7 +26,7 @@ func TestWhoGetsTheVolumeOfAnotherStack(t *testing.T) {
 	}{
 		"an external mount":    {restart, []string{"a"}},
 		"all replicas":         {replicas(2), []string{"a", "a"}},
-		"not a namesake":       {declaredInOtherStack, []string{"c"}},
+		"a declared name":      {declaredInOtherStack, []string{"a"}},
 		"not if ruled out":     {constraint("node.id==b"), []string{"b"}},
 		"not an old behavior":  {inSwarmMode, []string{"c"}},
 		"not without affinity": {func(s *cluster.Service) { s.Spec.Labels[cluster.LabelData] = "any" }, []string{"c"}},
@@ -92,4 +92,19 @@ func TestCompanionsMeetAtDataThatTheyHaveYetToTake(t *testing.T) {
 	f.deploy("sidecar", 1, inOtherStack, together)
 	f.update("dump", replicas(1))
 	f.wantOn("dump", "a")
+}
+
+func TestANameThatIsSplitGetsNoThirdVolume(t *testing.T) {
+	f := newDatabase(t, composed)
+	f.deploy("other", 1, inOtherStack, mounts("data"), constraint("node.id==b"))
+	f.update("other", constraint("node.id!=x"))
+	f.wantOn("other", "b")
+	f.wantSaid("other", "does not share volume data with the stack that uses that name on a")
+
+	inThirdStack := func(s *cluster.Service) { s.Spec.Labels[cluster.LabelStack] = "third" }
+	f.deploy("third", 1, composed, inThirdStack, mounts("data"))
+	f.wantWaiting("third", 1, "volume data has different data on a and b")
+
+	f.update("third", constraint("node.id!=a"))
+	f.wantOn("third", "b")
 }

@@ -51,6 +51,8 @@ func (b *planBuilder) advanceMoves(needs []need) {
 	for _, id := range slices.Sorted(maps.Keys(byID)) {
 		m := &move{*byID[id][0].Moving, byID[id]}
 		switch err := b.checkMove(m, needs); {
+		case b.shouldAdopt(m):
+			b.adoptInstead(m)
 		case err != nil:
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
@@ -85,7 +87,7 @@ func (m *move) isDone(steps ...cluster.MoveStep) bool {
 
 // checkMove returns why a move has to end, or nil.
 func (b *planBuilder) checkMove(m *move, needs []need) error {
-	if err := b.checkRestore(m); err != nil {
+	if err := cmp.Or(b.checkRestore(m), b.checkObstacles(m)); err != nil {
 		return err
 	}
 
@@ -260,6 +262,7 @@ func (b *planBuilder) abortMove(m *move, cause error) {
 // commitChanges returns the changes that make the target the home. Marking the old tasks in the same group makes it
 // conflict with a plan that takes them back because their node has returned.
 func (b *planBuilder) commitChanges(m *move) []store.Change {
+	isUnasked := !m.Requested && (m.Source == cluster.SourceCopy || m.Source == cluster.SourceTarget)
 	changes := b.editAll(m, func(v *cluster.Volume) {
 		_, isStartCopy := v.FindStartCopy(m.Checkpoint)
 		v.Former = append(v.Former, cluster.FormerHome{
@@ -267,7 +270,7 @@ func (b *planBuilder) commitChanges(m *move) []store.Change {
 			Epoch:      v.Epoch,
 			HandedOver: m.Source == cluster.SourceHome,
 			StoppedAt:  m.Since,
-			Lost:       !homes.IsUpFor(b.snap, v.Home, v.ID) || m.Source == cluster.SourceCopy && !m.Requested,
+			Lost:       !homes.IsUpFor(b.snap, v.Home, v.ID) || isUnasked,
 
 			IsUnvisited: isStartCopy,
 			SetAside:    b.describeSetAside(m, v),

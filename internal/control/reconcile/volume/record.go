@@ -95,7 +95,7 @@ func (b *planBuilder) maintainRecord(v *cluster.Volume) {
 	case len(uses) > 0 && !maps.Equal(labels, v.Declared):
 		change("its labels have changed", func(v *cluster.Volume) { applyLabels(v, labels) })
 	case b.isObsolete(v, len(uses) > 0) && !b.snap.Swarm().IsRestoring():
-		b.addGroup("volume "+v.Name+" is gone", store.Delete(v))
+		b.deleteRecord(v)
 	case b.defaultPlaceOf(v) != v.DefaultPlace:
 		change("the place for all volumes has changed", b.applyDefaultPlace)
 	case lost && v.LostAt.IsZero() && !b.isBeingFilled(v):

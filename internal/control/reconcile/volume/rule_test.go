@@ -133,7 +133,7 @@ func TestDataOutlastsItsServiceAndItsNode(t *testing.T) {
 	f.wantOn("renamed", "a")
 
 	f.remove(plantest.Get[*cluster.Node](f.Swarm, "a"))
-	f.wantWaiting("renamed", 1, "has left the swarm. To start empty: shoal volume forget data")
+	f.wantWaiting("renamed", 1, "has left the swarm. To give it up: shoal volume forget data")
 	f.remove(f.volume())
 	f.wantWaiting("renamed", 0, "its data")
 }

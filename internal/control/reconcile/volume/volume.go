@@ -109,6 +109,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	b.advanceMoves(needs)
 	b.beginMoves(needs)
 	b.beginRecoveries()
+	b.beginAdoptions()
 	b.placeCopies()
 	return b.plan
 }

@@ -20,7 +20,7 @@ func TestAFormerHomeOfALostVolumeMayMissItsDiskForABoot(t *testing.T) {
 
 	f.report(f.volume(), "a", cluster.VolumeReport{})
 	f.run()
-	f.wantProblem(f.volume(), "start empty")
+	f.wantProblem(f.volume(), "give it up")
 	if got := f.volume().FallbackNodes(); len(got) != 1 {
 		t.Fatalf("got the fallbacks %q, want a, which is otherwise never asked again", got)
 	}
