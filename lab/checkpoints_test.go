@@ -38,16 +38,17 @@ func TestUndoBadRelease(t *testing.T) {
 	})
 
 	rows := pl.query("cafe", "select count(text) from entries")
-	pl.commit("cafe", "Drop a column", map[string]string{"migrations/3.sql": "alter table entries drop text;"})
+	const losesText = "alter table entries drop text, add text text default 'lost';"
+	pl.commit("cafe", "Drop a column", map[string]string{"migrations/3.sql": losesText})
 	pl.mustDeploy("")
-	pl.waitPage(edgeSite, "500")
+	pl.waitPage(edgeSite, "<li>lost")
 
 	out := pl.runStackCommand("rollback", "--wait", "cafe")
 	expect("the plain rollback", out, "the migration of revision 3 stays")
 	expect("the plain rollback", out, "shoal stack rollback --with-data --to 2 cafe")
 	expect("the history", pl.runStackCommand("history", "cafe"), "data of revision 2")
 	pl.checkUnconfirmedRollbacks()
-	pl.waitPage(edgeSite, "500")
+	pl.waitPage(edgeSite, "<li>lost")
 
 	// The edge may hold every request until the stack is back, so the downtime shows only as a gap between answers.
 	var longestGap time.Duration
@@ -116,7 +117,8 @@ func TestUndoWordPressUpgrade(t *testing.T) {
 	upgradedAt := time.Now()
 	b.write("Dockerfile", badWordPress)
 	b.write("upgrade.php", badWordPressUpgrade)
-	b.write("compose.override.yaml", "services: {web: {image: !reset null, build: .}}")
+	const goesLive = `deploy: {labels: {shoal.ready.path: "off"}}`
+	b.write("compose.override.yaml", "services: {web: {image: !reset null, build: ., "+goesLive+"}}")
 	pl.mustDeploy("")
 	pl.waitPage(edgeSite, "500 Internal Server Error")
 	if column := b.query("show columns from wp_posts like 'post_title'"); column != "" {

@@ -304,9 +304,9 @@ var (
 	serviceInMessage = regexp.MustCompile(`(\b|_)(web|worker|db)x?\b`)
 	lineInMessage    = regexp.MustCompile(`(compose\.yaml|Dockerfile):\d+`)
 	// A mistake that shows only at run time is explained by the last words of a program that has exited, by its
-	// sockets, or by its health check.
+	// sockets, by its health check, or by its route.
 	symptomInMessage = regexp.MustCompile(
-		`(exit|has failed:)[^|]*\| \S|with code 0|listens on|fails its health check: \S|check within \d`)
+		`(exit|has failed:)[^|]*\| \S|with code 0|listens on|fails its health check: \S|check within \d|answers? GET`)
 	// Those last words are printed once, and that may be during the progress.
 	lastWordsInProgress = regexp.MustCompile(`non-zero exit.*\n +\| +\S`)
 	// A refused loss is explained by what the stack would lose.

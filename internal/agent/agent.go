@@ -35,7 +35,9 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"net"
 	"net/http"
+	"net/netip"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -141,6 +143,8 @@ type Config struct {
 	ListConnections func(pid int) ([]sockets.Connection, error)
 	// ResetConnection, if set, ends one of them.
 	ResetConnection func(pid int, c sockets.Connection) error
+	// DialTask, if set, opens a TCP connection to a local container. Without it, every task passes for its routes.
+	DialTask func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
 	// DiskFault, if set, returns why programs cannot write to the node's disk, or "".
 	DiskFault func() usage.DiskFault
 	// WentDown reports whether the machine is shutting down, or has been started since the given time. It may be nil.

@@ -29,6 +29,7 @@ type diagnosis struct {
 	writes    *cluster.Writes
 	warnings  []string
 	stop      cluster.StopPhase
+	baseline  *cluster.FailedBaseline
 }
 
 func diagnosisOf(t *cluster.Task) diagnosis {
@@ -40,6 +41,7 @@ func diagnosisOf(t *cluster.Task) diagnosis {
 		writes:    t.Writes(),
 		warnings:  t.Warnings(),
 		stop:      t.StopPhase(),
+		baseline:  t.FailedBaseline(),
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -21,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/dispatch"
+	"shoal.dev/shoal/internal/lib/httppipe"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/linktest"
@@ -55,6 +57,7 @@ type fixture struct {
 	connections atomic.Pointer[[]sockets.Connection] // of every container
 	forwards    atomic.Bool                          // result of Host.Accepts
 	outbound    func() sockets.Outbound              // result of Host.ReadOutbound; may be nil
+	site        http.HandlerFunc                     // answers the requests to any container
 	wentDown    atomic.Bool                          // result of Config.WentDown
 
 	secretDriver func(context.Context, *cluster.Secret, *cluster.Task) ([]byte, error)
@@ -149,6 +152,9 @@ func (f *fixture) startAgent() (stop func()) {
 			f.eng.mu.Lock()
 			defer f.eng.mu.Unlock()
 			return slices.Clone(f.processes)
+		},
+		DialTask: func(context.Context, netip.AddrPort) (net.Conn, error) {
+			return httppipe.Dial(&http.Server{Handler: f.site}), nil
 		},
 		ResetConnection: func(int, sockets.Connection) error {
 			f.resets.Add(1)

@@ -243,7 +243,9 @@ func (m *monitor) answerRecheck(ctx context.Context, t *cluster.Task) {
 
 	hasPassed := h.hasProbedSinceRecheck() && h.latest.ExitCode == 0
 	if hasPassed || h.status == container.NoHealthcheck {
-		r.reportRechecked(t.Recheck)
+		if m.checkRoutes(ctx, t) == nil {
+			r.reportRechecked(t.Recheck)
+		}
 		return
 	}
 

@@ -30,13 +30,14 @@ const (
 )
 
 // monitor follows a task's container from its start to its exit. It reports the task as running once it has passed its
-// health check and serves its awaited ports, and until then reports why not. It stops a container that is unhealthy or
-// misses its deadline.
+// health check, serves its awaited ports and answers its routes, and until then reports why not. It stops a container
+// that is unhealthy or misses its deadline.
 type monitor struct {
 	runner    *runner
 	info      *container.InspectResponse // as of the monitor's start
 	startedAt time.Time                  // of the container, on the monotonic clock
 	health    healthState
+	routes    routeState
 	activity  activityHistory
 	helpers   sync.WaitGroup
 
@@ -115,6 +116,8 @@ func (m *monitor) waitForNextCheck(ctx context.Context, taskChanged <-chan struc
 		m.health.setStatus(status)
 	case result := <-m.health.probe:
 		m.health.finishProbe(result)
+	case statuses := <-m.routes.attempt:
+		m.finishAttempt(statuses)
 	case <-m.runner.pauseChanged:
 		m.readPause(ctx)
 	case <-taskChanged:
@@ -142,6 +145,7 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 		return "" // the test connections may have been cut short
 	}
 
+	m.takeBaseline(ctx, t)
 	m.answerRecheck(ctx, t)
 	m.answerScanRequest(ctx, t)
 
@@ -166,6 +170,10 @@ func (m *monitor) checkStarting(ctx context.Context, t *cluster.Task) (stopReaso
 	portFinding, missingPort := t.CheckPorts(awaitedPorts(t)), checkExpectedPorts(t)
 	if missingPort != nil && !m.hasWaitedForExpectedPorts(t) {
 		portFinding = cmp.Or(portFinding, missingPort)
+	}
+
+	if portFinding == nil && m.health.isPassing() {
+		portFinding = m.checkRoutes(ctx, t)
 	}
 
 	if portFinding == nil && m.health.isPassing() {
@@ -266,7 +274,9 @@ func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 	case t.Recheck <= reported.rechecked, isPause(reported.finding), isLeftRunning(reported.finding):
 		m.updateFinding(nil)
 	case m.health.hasProbedSinceRecheck():
-		m.updateFinding(m.health.finding())
+		m.updateFinding(cmp.Or(m.health.finding(), m.routes.failure))
+	case m.health.status == container.NoHealthcheck:
+		m.updateFinding(m.routes.failure)
 	}
 
 	if t.Sockets == nil {
@@ -300,7 +310,7 @@ func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 	r.reportSockets(t.Sockets)
 }
 
-func isLeftRunning(f *cluster.Finding) bool { return f != nil && f.IsOverdue }
+func isLeftRunning(f *cluster.Finding) bool { return f != nil && f.IsOverdue && f.Kind != cluster.FindingRoute }
 
 // hasLostPort reports whether the task no longer serves a watched port that it served with the earlier sockets.
 func hasLostPort(t *cluster.Task, earlier *cluster.Sockets) bool {

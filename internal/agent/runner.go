@@ -50,6 +50,8 @@ type runner struct {
 
 	isRestarting atomic.Bool // a user is restarting the container
 
+	ownConnections atomic.Uint64 // to the container, by which its routes were checked
+
 	// These two are used by the goroutine of run while no monitor runs, and otherwise by the monitor.
 	socketHistory socketHistory
 	watchedMounts map[string]*watchedMount // by the mount's target
@@ -215,6 +217,7 @@ func (r *runner) statusMessageLocked() protocol.TaskStatus {
 		Writes:      r.diagnosis.writes,
 		Warnings:    r.diagnosis.warnings,
 		Stop:        r.diagnosis.stop,
+		Baseline:    r.diagnosis.baseline,
 	}
 }
 

@@ -189,7 +189,7 @@ func (r *runner) scanVolumes(ctx context.Context) *cluster.Writes {
 
 	// Only the daemon that has started the container has seen all commands in it.
 	mayBeEntered := contacts.WasEntered || r.watchedMounts == nil
-	writes.IsUnvisited = contacts.Accepted == 0 && !mayBeEntered
+	writes.IsUnvisited = contacts.Accepted <= r.ownConnections.Load() && !mayBeEntered
 	return writes
 }
 

@@ -8,6 +8,7 @@ type Finding struct {
 	Message string
 	// IsOverdue means that the task's node would have stopped it by now, and has left it running: it is past its
 	// [ReadyTimeout] and [Task.IsSpared], or it [Task.IsUnhealthy].
+	// For a route, the task has failed it for too long.
 	IsOverdue bool `json:",omitempty"`
 
 	// Only the diagnosis of a service sets the remaining fields.
@@ -29,6 +30,7 @@ const (
 	FindingWrongPort    FindingKind = "wrong-port"    // the program listens, but on other ports
 	FindingNotListening FindingKind = "not-listening" // the program listens on no port
 	FindingHealthCheck  FindingKind = "health-check"  // the last health check failed
+	FindingRoute        FindingKind = "route"         // a route that worked before gives an error, or nothing
 	FindingOutOfMemory  FindingKind = "out-of-memory"
 	FindingNoProgram    FindingKind = "no-program" // the command is missing from the image, or is not executable
 	FindingNoUser       FindingKind = "no-user"    // the user or group is missing from the image

@@ -90,7 +90,8 @@ func (t *Task) OutlastsBadHealth() bool {
 
 // IsUnhealthy reports whether a running task has used up its health check's retries. It then does not serve.
 func (t *Task) IsUnhealthy() bool {
-	return t.Status.State == swarm.TaskStateRunning && t.Finding != nil && t.Finding.IsOverdue
+	return t.Status.State == swarm.TaskStateRunning && t.Finding != nil && t.Finding.IsOverdue &&
+		t.Finding.Kind != FindingRoute
 }
 
 // WasStoppedAsUnhealthy reports whether the task's node has stopped it for failing its health check.

@@ -200,6 +200,13 @@ var taskLabels = []LabelInfo{
 		Summary: "`update` deploys a newer image; `notify` only raises the alert `image-newer`",
 	},
 	{
+		Name:    "shoal.ready.path",
+		Values:  "A path, or `off`",
+		Default: "The route's path",
+		Summary: "What a deploy [requests](../guides/failed-deploys.md#a-release-that-only-serves-errors) from the " +
+			"tasks behind a route",
+	},
+	{
 		Name:    "shoal.ready.port",
 		Choices: trueOrFalse,
 		Default: "`true`",
@@ -209,7 +216,7 @@ var taskLabels = []LabelInfo{
 		Name:    "shoal.ready.timeout",
 		Values:  "`1s` to `24h`",
 		Default: "`10m`",
-		Summary: "How long a task may take to pass its health check and to listen on its ports",
+		Summary: "How long a task may take to pass its health check, to listen on its ports and to answer its routes",
 	},
 	{
 		Name:    "shoal.queue.timeout",

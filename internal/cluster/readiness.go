@@ -49,6 +49,10 @@ type Readiness struct {
 	// Timeout is the value of [LabelReadyTimeout], or 0 without that label.
 	Timeout time.Duration `json:",omitempty"`
 
+	// Requests must be answered before the task counts as running, or passes its recheck.
+	Requests []RouteRequest `json:",omitempty"`
+	Baseline *Baseline      `json:",omitempty"`
+
 	// ReportsSockets asks for the task's listeners although it has no routed or published port.
 	ReportsSockets bool `json:",omitempty"`
 	// ReportsSettling asks for [Startup.IsSettling].

@@ -63,6 +63,10 @@ func validateReadyLabels(s *swarm.ServiceSpec) error {
 				value, LabelReadyTimeout)
 		}
 	}
+
+	if err := validateReadyPath(s.Labels); err != nil {
+		return err
+	}
 	return validateQueueLabel(s)
 }
 

@@ -315,6 +315,8 @@ type Rollout struct {
 	// it. Recheck is set once their tasks have been asked for a health check.
 	Healthy []string `json:",omitempty"`
 	Recheck *Recheck `json:",omitempty"`
+	// RouteChecks has the services with routes that must still answer.
+	RouteChecks []*RouteCheck `json:",omitempty"`
 	// WriteCheck is set between a failure and its undo, if tasks may have changed their volumes.
 	WriteCheck *WriteCheck `json:",omitempty"`
 	// Undo is set while a revision that has failed is being taken back.

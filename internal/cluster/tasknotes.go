@@ -2,9 +2,10 @@ package cluster
 
 // TaskNotes holds what a node reports about only a few tasks.
 type TaskNotes struct {
-	Writes   *Writes   `json:",omitempty"`
-	Warnings []string  `json:",omitempty"`
-	Stop     StopPhase `json:",omitempty"`
+	Writes   *Writes         `json:",omitempty"`
+	Warnings []string        `json:",omitempty"`
+	Stop     StopPhase       `json:",omitempty"`
+	Baseline *FailedBaseline `json:",omitempty"`
 }
 
 // NewTaskNotes returns a value for [Task.Notes], which is nil if there is nothing to note.
@@ -47,4 +48,12 @@ func (t *Task) StopPhase() StopPhase {
 		return ""
 	}
 	return t.Notes.Stop
+}
+
+// FailedBaseline returns which routes the task has failed before a rollout, or nil.
+func (t *Task) FailedBaseline() *FailedBaseline {
+	if t.Notes == nil {
+		return nil
+	}
+	return t.Notes.Baseline
 }

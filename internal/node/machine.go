@@ -62,6 +62,8 @@ type Machine struct {
 	ResetConnection func(pid int, c sockets.Connection) error
 	// Accepts reports whether a TCP connection to a local container succeeds.
 	Accepts func(context.Context, netip.AddrPort) bool
+	// DialTask is for the same field of [agent.Config].
+	DialTask func(context.Context, netip.AddrPort) (net.Conn, error)
 	// DockerPorts returns the listeners of a Docker daemon on the host.
 	DockerPorts func() []sockets.Listener
 	// SetDockerPaths applies daemon.json's docker-paths.
@@ -210,7 +212,7 @@ type Kernel interface {
 
 // probeTCP reports whether addr accepts or refuses a connection. A filtered or absent host does neither.
 func probeTCP(ctx context.Context, addr netip.AddrPort) bool {
-	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr.String())
+	c, err := dialTCP(ctx, addr)
 	if err != nil {
 		return errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ECONNRESET)
 	}
@@ -218,9 +220,13 @@ func probeTCP(ctx context.Context, addr netip.AddrPort) bool {
 	return true
 }
 
+func dialTCP(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
+	return (&net.Dialer{}).DialContext(ctx, "tcp", addr.String())
+}
+
 // acceptsTCP reports whether a connection to addr succeeds.
 func acceptsTCP(ctx context.Context, addr netip.AddrPort) bool {
-	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr.String())
+	c, err := dialTCP(ctx, addr)
 	if err == nil {
 		_ = c.Close()
 	}

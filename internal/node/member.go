@@ -281,6 +281,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		ListProcesses:     n.machine.ListProcesses,
 		ListConnections:   n.machine.ListConnections,
 		ResetConnection:   n.machine.ResetConnection,
+		DialTask:          n.machine.DialTask,
 	})
 	m.agent.Store(a)
 	group.Go(func() error { return a.Run(ctx) })

@@ -357,6 +357,7 @@ func (n *localNode) openMachine(ctx context.Context) error {
 		Listens:        sockets.Listens,
 		ListSockets:    sockets.ListTCP,
 		Accepts:        acceptsTCP,
+		DialTask:       dialTCP,
 		DockerPorts:    sockets.HeldByDocker,
 		SetDockerPaths: eng.SetDockerPaths,
 		Tools:          eng,

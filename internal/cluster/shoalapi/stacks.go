@@ -199,8 +199,6 @@ type Stack struct {
 	Unmigrated []string `json:",omitempty"`
 	// Reminders lists what waits for a user, such as paused Git deployments or a full disk.
 	Reminders []string `json:",omitempty"`
-	// UncheckedSites names the services with visitors whose files have no health check. A brief answer lacks them.
-	UncheckedSites []string `json:",omitempty"`
 	// ChangesByHand lists those that the next deploy would undo. A brief answer lacks them.
 	ChangesByHand []HandChange `json:",omitempty"`
 	// Alerts lists those of the stack that fire and are not silenced, the worst first. A brief answer lacks them.

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/dataverdict"
+	"shoal.dev/shoal/internal/control/routecheck"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -59,6 +60,13 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	if readiness != nil && len(proxied) > 0 {
 		readiness = new(*readiness)
 		readiness.Routed = slices.Concat(readiness.Routed, proxied)
+	}
+
+	requests, baseline := routecheck.ListAwaited(v.snap, stack, t), routecheck.FindBaseline(stack, t)
+	isAsked := len(requests) > 0 || baseline != nil
+	if isAsked && readiness != nil && readiness.AwaitsPorts {
+		readiness = new(*readiness)
+		readiness.Requests, readiness.Baseline = requests, baseline
 	}
 
 	if needsEvidence {
@@ -205,6 +213,10 @@ func setStartup(t *cluster.Task, st *protocol.TaskStatus) {
 	}
 	t.Startup, t.Notes = st.Startup, cluster.NewTaskNotes(limitWrites(st.Writes), warnings)
 
+	if st.Baseline != nil && len(st.Baseline.Indexes) <= cluster.MaxCheckedRoutes {
+		t.Notes = cmp.Or(t.Notes, &cluster.TaskNotes{})
+		t.Notes.Baseline = st.Baseline
+	}
 	if st.Stop == cluster.StopPending || st.Stop == cluster.StopIgnored {
 		t.Notes = t.Notes.WithStop(st.Stop)
 	}

@@ -75,7 +75,7 @@ var allowedLabels = []string{
 	cluster.LabelTogether, cluster.LabelVolumesFrom, cluster.LabelContainerName, cluster.LabelHostPaths,
 	cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout, cluster.LabelKept,
 	cluster.LabelCheckpoint, cluster.LabelFreeze, cluster.LabelSignIn, cluster.LabelSleepAfter,
-	cluster.LabelSignInOpen, cluster.LabelSignInOrigins, cluster.LabelRestartsWith,
+	cluster.LabelSignInOpen, cluster.LabelSignInOrigins, cluster.LabelRestartsWith, cluster.LabelReadyPath,
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.

@@ -154,7 +154,7 @@ func (v *View) findOthersReadyAt(s *cluster.Service) (at time.Time, areReady boo
 
 		tasks := v.tasksOf(name)
 		isFailing := func(t *cluster.Task) bool {
-			isStuck := v.isIdle(t) || v.restsOnOtherPort(t)
+			isStuck := v.isIdle(t) || v.restsOnOtherPort(t) || failsItsRoute(t)
 			return (status.HasFailed(t) && t.EndedAt.After(v.rollout.StartedAt)) || (isStuck && !t.Ended())
 		}
 		if slices.ContainsFunc(tasks, isFailing) && !s.DependsOn(name) {

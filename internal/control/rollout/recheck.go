@@ -16,6 +16,7 @@ import (
 
 // A change to a database can break a web service that the rollout does not touch. So when all changes are done, the
 // rollout asks the tasks of the services in Rollout.Healthy for a health check, and waits until each has passed one.
+// They must also answer their routes; see routes.go.
 
 const (
 	// maxRecheckedTasks is how many tasks of one service are asked. They all have one spec, and each costs two writes.
@@ -23,6 +24,8 @@ const (
 
 	// defaultHealthRetries is Docker's default.
 	defaultHealthRetries = 3
+
+	brokenByOthers = "was healthy before this revision, which does not change it: "
 )
 
 // ListHealthy names the unchanged services that are up when a stack's rollout begins, and that its changes could break.
@@ -47,12 +50,12 @@ func ListHealthy(snap *store.Snapshot, stack *cluster.Stack) (names []string) {
 // TasksToRecheck returns the tasks to ask for a health check. isDue is false until all changes have taken effect, and
 // after the tasks were asked.
 func (v *View) TasksToRecheck() (tasks []*cluster.Task, isDue bool) {
-	r := v.rollout
-	if len(r.Healthy) == 0 || r.Recheck != nil || len(r.Undo) > 0 || !v.haveChangesSettled() {
+	r, names := v.rollout, v.listRechecked()
+	if len(names) == 0 || r.Recheck != nil || len(r.Undo) > 0 || !v.haveChangesSettled() {
 		return nil, false
 	}
 
-	for _, name := range r.Healthy {
+	for _, name := range names {
 		able := slices.DeleteFunc(v.tasksOf(name), func(t *cluster.Task) bool { return !v.canAnswer(t) })
 		tasks = append(tasks, able[:min(len(able), maxRecheckedTasks)]...)
 	}
@@ -79,7 +82,7 @@ func (v *View) owesRecheck(t *cluster.Task) bool {
 	return asked != nil && t.Recheck == asked.Number && t.Rechecked < asked.Number
 }
 
-// awaitsRecheck reports whether a service of Rollout.Healthy has yet to show that it still works.
+// awaitsRecheck reports whether a service of [View.listRechecked] has yet to show that it still works.
 func (v *View) awaitsRecheck(name string) bool {
 	isAwaited := func(t *cluster.Task) bool { return v.owesRecheck(t) && v.canAnswer(t) }
 	return v.rollout.Recheck == nil || slices.ContainsFunc(v.tasksOf(name), isAwaited)

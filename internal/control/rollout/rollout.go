@@ -8,7 +8,8 @@
 //     revision, so no restart can release it. A job whose dependency stalls goes ahead, or runs again ([View.Reruns]).
 //  3. A service with steps or canaries gets its template first ([Interim]). Packages hold and service run them. It gets
 //     its ports, routes and replicas when they have passed.
-//  4. The services that did not change must still pass their health checks ([View.TasksToRecheck]).
+//  4. The services that did not change must still pass their health checks, and the routes must still answer
+//     ([View.TasksToRecheck]).
 //  5. [View.Trouble] ends the rollout, after a check of the volumes ([View.BeginWriteCheck]) and the moves of
 //     [View.Undo]. Otherwise the revision is live once all is up.
 //
@@ -400,7 +401,7 @@ func (v *View) judgeProgress() cluster.RevisionState {
 		return cluster.RevisionTrial
 	case len(v.listUnfinished()) > 0, len(v.Prunings()) > 0, slices.ContainsFunc(v.rollout.Unchanged, isDown):
 		return cluster.RevisionRolling
-	case slices.ContainsFunc(v.rollout.Healthy, v.awaitsRecheck):
+	case slices.ContainsFunc(v.listRechecked(), v.awaitsRecheck):
 		return cluster.RevisionRolling
 	}
 	return cluster.RevisionLive

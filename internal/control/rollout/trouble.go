@@ -50,9 +50,12 @@ func (v *View) findFailedService() *Trouble {
 		}
 	}
 
+	if t := v.findBrokenRoute(); t != nil {
+		return t
+	}
 	for _, name := range v.rollout.Healthy {
 		if reason := v.findBreakage(name); reason != "" {
-			return v.Fail(name, "was healthy before this revision, which does not change it: "+reason)
+			return v.Fail(name, brokenByOthers+reason)
 		}
 	}
 

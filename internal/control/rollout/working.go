@@ -53,7 +53,7 @@ func (v *View) listWorking(t *Trouble) (names []string) {
 
 // listMayStay returns the changed services that have not failed, if the data has moved on.
 func (v *View) listMayStay(t *Trouble) []*cluster.ServiceChange {
-	if !t.GoesBack {
+	if !t.GoesBack || v.hasBrokenRunningRoute() {
 		return nil
 	}
 

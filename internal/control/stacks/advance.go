@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/routecheck"
 	"shoal.dev/shoal/internal/control/transition"
 )
 
@@ -27,6 +28,7 @@ const maxGroupSpecs = 256 << 10
 func (d draft) advance(ctx context.Context, stack *cluster.Stack) (next time.Time, err error) {
 	if stack.IsRollingOut() {
 		ctx = d.actAs(ctx, stack.Rollout.Author)
+		routecheck.DropFailed(d.snapshot(), stack.Rollout)
 		for _, c := range stack.Rollout.Changes {
 			// A service that rolls an earlier update back changes its labels without anybody's command.
 			s, exists := findInStack(d.snapshot(), stack.ID, c.Name)

@@ -64,7 +64,6 @@ func InspectStack(
 		blockedRoutes = control.DescribeBlockedRoutes(reader, snap, name)
 		out.ChangesByHand = findHandChanges(snap, name).listUndoneByDeploy(snap)
 		out.Alerts = listFiringAlerts(reader, snap, name, now)
-		out.UncheckedSites = listUncheckedSites(snap, name)
 	}
 
 	out.HasVariables, out.Sleep = hasVariables(snap, name), describeSleep(snap, name, now)

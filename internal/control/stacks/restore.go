@@ -260,7 +260,7 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 		return
 	}
 
-	stack.Rollout.Healthy = nil // they all restart, and are judged by that
+	stack.Rollout.Healthy, stack.Rollout.RouteChecks = nil, nil // they all restart, and are judged by that
 	stack.Latest().Restore.Before = sub.restore.Point.Before
 	d.pauseUpdates(stack)
 	d.beginMoves(sub)

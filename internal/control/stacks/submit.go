@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/routecheck"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -474,6 +475,7 @@ func (d draft) begin(
 	o.KeptCode, o.Pruned = sub.carried.code, sub.carried.pruned
 	r.FollowsUnsafeAttempt = !isNew && !o.WasLive && !o.LeftDataAlone
 	o.LeftFiles, o.HostFolders, o.HasOnlyAppended, o.LeftDataAlone = nil, nil, false, false
+	r.RouteChecks = routecheck.Plan(d.snapshot(), stack, r)
 	stack.Rollout = r
 	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
 	d.beginRestore(ctx, sub, stack)

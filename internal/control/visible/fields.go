@@ -117,7 +117,7 @@ var publicFields = map[string]string{
 	"cluster.PolicySpec":     "Stacks Default Total Constraints Hosts Ports Egress HostPaths",
 	"cluster.Amounts":        "NanoCPUs MemoryBytes Pids",
 
-	"shoalapi.Stack": "Unmigrated UncheckedSites Reminders Sleep TakesSubmissions SupportsSafeDeploys IsProtected " +
+	"shoalapi.Stack": "Unmigrated Reminders Sleep TakesSubmissions SupportsSafeDeploys IsProtected " +
 		"Revisions RollbackTarget Stages Services ChangesByHand Maintenance Timeline Alerts",
 	"shoalapi.TimelineEntry":    "Kind Name At Revision Summary Volumes EndsAt IsChosen",
 	"shoalapi.RestoredVolume":   "Name Node Source At Size",

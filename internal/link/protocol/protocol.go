@@ -262,6 +262,8 @@ type TaskStatus struct {
 	Warnings []string        `json:",omitempty"`
 	// Stop is for [cluster.Task.StopPhase]. Managers below level 8 ignore it.
 	Stop cluster.StopPhase `json:",omitempty"`
+	// Baseline is for [cluster.Task.FailedBaseline].
+	Baseline *cluster.FailedBaseline `json:",omitempty"`
 }
 
 // NodeReport holds the observed state of a node and its tasks.

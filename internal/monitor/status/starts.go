@@ -21,6 +21,7 @@ const minStartTime = 30 * time.Second
 // while it creates its files.
 var startKinds = []cluster.FindingKind{
 	cluster.FindingNotListening, cluster.FindingWrongPort, cluster.FindingLoopback, cluster.FindingHealthCheck,
+	cluster.FindingRoute,
 }
 
 // startClock tells a late start of a service's tasks from a sound one.

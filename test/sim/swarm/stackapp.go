@@ -152,30 +152,36 @@ func (a application) countReplicas() int {
 type trait string
 
 const (
-	works              trait = "works"
-	startsSlowly       trait = "starts-slowly"
-	migratesSlowly     trait = "migrates-slowly"
-	deletesRows        trait = "deletes-rows" // in its migration, which succeeds
-	upgradesFiles      trait = "upgrades"     // so that no older version can read them
-	failsItsRuns       trait = "fails-runs"   // of the scheduled job
-	failsRequests      trait = "fails-requests"
-	failsMigration     trait = "fails-migration"
-	failsMigrationLate trait = "fails-migration-late" // after the update's monitor period
-	crashesAtStart     trait = "crashes"
-	crashesLate        trait = "crashes-late" // after it has served for a moment
-	upgradesAndCrashes trait = "upgrades-and-crashes"
-	crashesWorker      trait = "crashes-worker"       // after it has worked for a moment
-	crashesWorkerEarly trait = "crashes-worker-early" // after it has taken a job, and before it listens
-	usesWrongPort      trait = "wrong-port"
+	works                 trait = "works"
+	startsSlowly          trait = "starts-slowly"
+	migratesSlowly        trait = "migrates-slowly"
+	deletesRows           trait = "deletes-rows" // in its migration, which succeeds
+	upgradesFiles         trait = "upgrades"     // so that no older version can read them
+	failsItsRuns          trait = "fails-runs"   // of the scheduled job
+	failsRequests         trait = "fails-requests"
+	failsPages            trait = "fails-pages" // also those that are only read
+	upgradesAndFailsPages trait = "upgrades-and-fails-pages"
+	failsMigration        trait = "fails-migration"
+	failsMigrationLate    trait = "fails-migration-late" // after the update's monitor period
+	crashesAtStart        trait = "crashes"
+	crashesLate           trait = "crashes-late" // after it has served for a moment
+	upgradesAndCrashes    trait = "upgrades-and-crashes"
+	crashesWorker         trait = "crashes-worker"       // after it has worked for a moment
+	crashesWorkerEarly    trait = "crashes-worker-early" // after it has taken a job, and before it listens
+	usesWrongPort         trait = "wrong-port"
 )
 
 var allTraits = []trait{
 	works, startsSlowly, migratesSlowly, deletesRows, upgradesFiles, failsItsRuns, failsRequests, failsMigration,
 	failsMigrationLate, crashesAtStart, crashesLate, upgradesAndCrashes, crashesWorker, crashesWorkerEarly,
-	usesWrongPort,
+	usesWrongPort, failsPages, upgradesAndFailsPages,
 }
 
+var upgradingTraits = []trait{upgradesFiles, upgradesAndCrashes, upgradesAndFailsPages}
+
 func (t trait) breaksMigration() bool { return t == failsMigration || t == failsMigrationLate }
+
+func (t trait) breaksPages() bool { return t == failsPages || t == upgradesAndFailsPages }
 
 // breaks reports whether a service with such code can never stay ready.
 func (t trait) breaks(service string) bool {

@@ -62,6 +62,7 @@ func (o *stackOracle) equipMachine(ctx context.Context, h *host, m *node.Machine
 	m.ListProcesses = func(pid int, _ string) []agent.Process { return findProcess(pid).listProcesses() }
 	m.ListConnections = func(pid int) ([]sockets.Connection, error) { return findProcess(pid).listConnections(), nil }
 	m.Memory = func() (free, total int64) { return o.sleep.measureMemory() }
+	m.DialTask = h.edge.dialTask
 	m.Accepts = func(context.Context, netip.AddrPort) bool { return false } // no port is open without a socket
 }
 

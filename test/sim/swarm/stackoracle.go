@@ -100,7 +100,8 @@ func (o *stackOracle) isSound(r release) bool {
 	code := o.traitOf(r.Code)
 	breaksDatabase := o.app.hasDatabaseService() && o.traitOf(r.DatabaseVersion).breaks(r.Database)
 	breaksMigration := o.app.hasMigration() && code.breaksMigration()
-	return !r.IsTooBig && !breaksDatabase && !breaksMigration && !slices.ContainsFunc(r.listServers(), code.breaks)
+	return !r.IsTooBig && !breaksDatabase && !breaksMigration && !code.breaksPages() &&
+		!slices.ContainsFunc(r.listServers(), code.breaks)
 }
 
 func (o *stackOracle) addProcess(p *appProcess) {

@@ -207,7 +207,7 @@ func (p *appProcess) openFiles() {
 	case format > p.code:
 		p.isDoomed.Store(true)
 		p.oracle.checkDowngrade(p, format)
-	case isWriter && format < p.code && (p.trait == upgradesFiles || p.trait == upgradesAndCrashes):
+	case isWriter && format < p.code && slices.Contains(upgradingTraits, p.trait):
 		p.write(rowsPath, "format", header+strconv.Itoa(p.code))
 		p.oracle.noteDamage(p)
 	}
@@ -361,7 +361,16 @@ func (p *appProcess) answer(method string) int {
 	p.openRequests.Add(1)
 	defer p.openRequests.Add(-1)
 
+	failsItsPages := func(p *appProcess) bool {
+		return p.service == "web" && p.isServer() && p.trait.breaksPages() && p.isAlive()
+	}
+	servesOnlyErrors := func(web *appProcess) bool {
+		return failsItsPages(web) && isBackend(p.oracle.world.snapshot(), web.taskID)
+	}
+
 	switch {
+	case failsItsPages(p), p.service == "proxy" && p.oracle.findProcess(servesOnlyErrors) != nil:
+		return http.StatusInternalServerError
 	case method != http.MethodPost, p.isOfPreview():
 		return http.StatusOK
 	case p.service == "proxy":

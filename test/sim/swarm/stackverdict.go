@@ -161,7 +161,7 @@ func (u *stackUser) checkExit(in *invocation) {
 	case in.took >= commandLimit && (in.is("node") || !u.isBlocked()): // a command on nodes drains them itself
 		u.reportf(ruleEnds, "shoal %s has not ended after %s", strings.Join(in.args, " "), commandLimit)
 	case in.err != nil || !in.isDeploy() || in.has("--detach"):
-	case !u.isSound(in.release):
+	case !u.isSound(in.release) && !u.traitOf(in.release.Code).breaksPages(): // its route may have failed before
 		u.reportf(ruleRelease, "the deploy of release %d succeeds, although it cannot work", in.release.Serial)
 	case !u.hasRunSince(in.release.Serial, in.began):
 		u.reportf(ruleRelease, "the deploy of release %d succeeds, but %s runs", in.release.Serial, u.observe())
@@ -292,7 +292,7 @@ func (u *stackUser) readVerdict() verdict {
 	}
 
 	for i, p := range u.listStarted() {
-		isBad := p.isDoomed.Load() || (p.service == "web" && p.trait == failsRequests)
+		isBad := p.isDoomed.Load() || (p.service == "web" && (p.trait == failsRequests || p.trait.breaksPages()))
 		v.hasBadCode = v.hasBadCode || (isBad && (i >= v.firstStart || p.isAlive()))
 	}
 

@@ -39,7 +39,6 @@ func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, surve
 	var topics []string
 	for _, advice := range []struct{ topic, text string }{
 		{"protection", survey.OfferProtection()},
-		{"health checks", adviseOnHealthChecks(survey.UncheckedSites)},
 		{"alerts", describeReminders("Alerts", setup)},
 		{"backups", volume.PointToBackups(ctx, dockerCLI)},
 	} {
@@ -54,17 +53,6 @@ func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, surve
 	if len(topics) > 0 {
 		fmt.Fprintf(out, "\nFor advice on %s, add --advice.\n", text.List(topics))
 	}
-}
-
-// adviseOnHealthChecks says what "live" means for sites without a health check, or returns "" if there are none.
-func adviseOnHealthChecks(sites []string) string {
-	if len(sites) == 0 {
-		return ""
-	}
-
-	advice := "Without a health check, a release of " + text.ListSome(sites, 3) + " is live once it listens, " +
-		"even if every page fails. Add a healthcheck that loads a page."
-	return "\n" + progress.Wrap(daemon.Printable(advice), "  ") + "\n"
 }
 
 // isAboutSetup reports whether a reminder is of a receiver that was never set up.

@@ -37,7 +37,10 @@ func (r Snapshot) advise(stack shoalapi.Stack, stuck []serviceView) string {
 		if s.IsDown && stack.RollbackTarget > 0 && !slices.Contains(unstarted, s.Name) {
 			down = append(down, s.Name)
 		}
-		if slices.ContainsFunc(s.Findings, func(f cluster.Finding) bool { return f.IsOverdue && !f.IsOutdated }) {
+		isSpared := func(f cluster.Finding) bool {
+			return f.IsOverdue && !f.IsOutdated && f.Kind != cluster.FindingRoute
+		}
+		if slices.ContainsFunc(s.Findings, isSpared) {
 			overdue = append(overdue, s.Name)
 		}
 	}

@@ -134,6 +134,7 @@ func (r *rollout) findLogEnd(f cluster.Finding) time.Time {
 // unreadyKinds lists the findings about a program that has not ended by itself.
 var unreadyKinds = []cluster.FindingKind{
 	cluster.FindingLoopback, cluster.FindingWrongPort, cluster.FindingNotListening, cluster.FindingHealthCheck,
+	cluster.FindingRoute,
 }
 
 // printFindings prints each finding with the excerpt of its task's log.
