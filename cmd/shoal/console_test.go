@@ -263,6 +263,25 @@ func TestConsoleKeepsExternalSecrets(t *testing.T) {
 	c.apply("deploy", files)
 }
 
+func TestConsoleLeavesAStoppedProfileStopped(t *testing.T) {
+	c := newOperatorConsole(t)
+	deploy := func(image, adminKeys string) {
+		text := "services:\n  api: {image: '" + image + "'}\n  admin: {image: 'api:1', " + adminKeys + "}\n"
+		c.apply("deploy", &wire.Input{Target: "shop", Files: []wire.File{{Name: "shop.yaml", Text: text}}})
+	}
+	deploy("api:1", "init: true")
+	deploy("api:2", "profiles: [debug]")
+	c.apply("stop", &wire.Input{Target: "shop_admin"})
+
+	for _, action := range []string{"start-stack", "restart-stack"} {
+		for _, change := range c.send("actions/"+action+"/preview", &wire.Input{Target: "shop"}).Changes {
+			if change.Name == "shop_admin" {
+				t.Errorf("%s: got %+v, want no change of that service", action, change)
+			}
+		}
+	}
+}
+
 func TestConsoleScalingKeepsTheWayBack(t *testing.T) {
 	c := newOperatorConsole(t)
 	key := wire.File{Name: "key.txt", Text: "one"}
