@@ -18,9 +18,6 @@ import (
 	"time"
 )
 
-// staleHeader marks a response that a manager served from its own replica while the swarm had no leader.
-const staleHeader = "Shoal-Stale"
-
 // writeLoad runs clients that write through all managers concurrently, and records which writes were acknowledged. A
 // write that fails without a clear refusal may or may not have been applied.
 type writeLoad struct {
@@ -70,9 +67,6 @@ type refusal struct {
 
 func (r *refusal) Error() string { return fmt.Sprintf("%d: %s", r.status, r.text) }
 
-// errStale means that a manager without a leader responded from its own replica.
-var errStale = errors.New("the answer may be old")
-
 // do sends a request. After any error other than a *refusal, the outcome is unknown.
 func (a *apiClient) do(ctx context.Context, method, path string, in, out any) error {
 	body, err := json.Marshal(in)
@@ -98,8 +92,6 @@ func (a *apiClient) do(ctx context.Context, method, path string, in, out any) er
 	}
 
 	switch {
-	case resp.Header.Get(staleHeader) != "": // even a 404 may be stale
-		return errStale
 	case resp.StatusCode >= 400 && resp.StatusCode < 500:
 		return &refusal{resp.StatusCode, string(data)}
 	case resp.StatusCode >= 500:

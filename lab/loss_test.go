@@ -170,6 +170,17 @@ func TestManagerLoss(t *testing.T) {
 			t.Errorf("service ls without a majority: %v\n%s", err, out)
 		}
 
+		// Other clients would not show that warning, so they get Docker's error, but only about the swarm's objects.
+		for path, want := range map[string]string{
+			"/v1.47/services": "does not have a leader", "/nodes": "does not have a leader", "/networks": `"bridge"`,
+		} {
+			curl := tl.Command(ctx, 1, "curl", "-s", "--unix-socket", tl.Host(1).Socket, "http://localhost"+path)
+			out, err := curl.Output()
+			if err != nil || !strings.Contains(string(out), want) {
+				t.Errorf("GET %s without a majority: got %s, %v, want %s", path, out, err, want)
+			}
+		}
+
 		for _, n := range []int{2, 3} {
 			if err := tl.Start(ctx, n); err != nil {
 				t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/bearer"
 	"shoal.dev/shoal/cmd/shoal/internal/console"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/machines"
 )
 
@@ -93,5 +94,5 @@ func newContextClient(dc *command.DockerCli, name string, meta docker.EndpointMe
 		opts = append(opts, client.WithDialContext(dial))
 	}
 
-	return client.New(opts...)
+	return client.New(append(opts, daemon.AsOwnClient())...)
 }

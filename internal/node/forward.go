@@ -2,6 +2,8 @@ package node
 
 import (
 	"net/http"
+	"slices"
+	"strings"
 	"sync/atomic"
 
 	"shoal.dev/shoal/internal/api/httpapi"
@@ -17,12 +19,22 @@ func (n *localNode) forwardWrites(next http.Handler) http.Handler {
 		switch {
 		case m != nil && needs.Leader:
 			m.ServeWrite(next, w, r)
-		case m != nil && needs.ReadOnly:
+		case m != nil && needs.ReadOnly && acceptsStale(r):
 			allowStaleReads(m, next, w, r)
 		default:
 			next.ServeHTTP(w, r)
 		}
 	})
+}
+
+// swarmResources begins the paths that Docker refuses without a quorum.
+var swarmResources = []string{"swarm", "nodes", "services", "tasks", "secrets", "configs"}
+
+// acceptsStale reports whether a read may get the last known state. Only Shoal's client shows the warning that comes
+// with it. Docker's would list a dead service as running, and exit with 0.
+func acceptsStale(r *http.Request) bool {
+	resource, _, _ := strings.Cut(strings.TrimPrefix(httpapi.WithoutVersion(r.URL.Path), "/"), "/")
+	return shoalapi.IsOwnClient(r.UserAgent()) || !slices.Contains(swarmResources, resource)
 }
 
 // allowStaleReads serves a request, letting reads fall back to the local replica while there is no leader.

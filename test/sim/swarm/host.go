@@ -380,6 +380,9 @@ func (h *host) request(ctx context.Context, method, path string, body any) (resp
 
 	r := httptest.NewRequestWithContext(ctx, method, path, in)
 	r.Header.Set("Content-Type", "application/json")
+	if method == http.MethodGet { // other clients get no answer without a quorum
+		r.Header.Set("User-Agent", shoalapi.UserAgent("simulated"))
+	}
 	rec := httptest.NewRecorder()
 	served := make(chan struct{})
 	go func() {

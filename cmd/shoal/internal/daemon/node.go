@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/release"
 )
 
 // EnvNode is the environment variable that selects the node to forward requests to. The --node flag sets it.
@@ -30,5 +31,9 @@ func NewClientWith(base client.APIClient, headers map[string]string) (*client.Cl
 		client.WithDialContext(func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }),
 		client.WithAPIVersion(base.ClientVersion()),
 		client.WithHTTPHeaders(headers),
+		AsOwnClient(),
 	)
 }
+
+// AsOwnClient returns the option by which a daemon tells Shoal's client from Docker's; see [shoalapi.IsOwnClient].
+func AsOwnClient() client.Opt { return client.WithUserAgent(shoalapi.UserAgent(release.Version())) }

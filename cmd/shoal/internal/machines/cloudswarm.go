@@ -55,7 +55,7 @@ func (r *cloudRun) Connect(ctx context.Context, s cloud.Server) error {
 		}
 		conn.Close()
 
-		api, err := client.New(client.WithHost("tcp://"+s.Address), client.WithDialContext(dial))
+		api, err := client.New(client.WithHost("tcp://"+s.Address), client.WithDialContext(dial), daemon.AsOwnClient())
 		if err != nil {
 			return err
 		}

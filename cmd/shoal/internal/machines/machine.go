@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/monitor/doctor"
 )
@@ -106,7 +107,7 @@ func (m *machine) startSetup(src *source) error {
 
 	m.api, err = client.New(client.WithHost("tcp://"+m.name()), client.WithHTTPClient(&http.Client{
 		Transport: &http.Transport{DialContext: m.setup.DialContext},
-	}))
+	}), daemon.AsOwnClient())
 	return err
 }
 
