@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/passwords"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -195,6 +196,22 @@ func errOnlyLabels() error { return invalidArgument("only updates to Labels are 
 // As in Docker, a different payload is rejected, with one exception: redeploying the secret's own stack creates a new
 // version, unless a rotation has replaced that payload. The deploy then updates the services itself.
 func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
+	return c.updateSecret(ctx, ref, version, spec, false)
+}
+
+// UpdateSecretAsDocker is [Control.UpdateSecret] for a client that shows no plan. Its users rely on Docker's refusal to
+// keep a database's password, so the exception holds only while no service with data uses the secret.
+func (c *Control) UpdateSecretAsDocker(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
+	return c.updateSecret(ctx, ref, version, spec, true)
+}
+
+func (c *Control) updateSecret(
+	ctx context.Context,
+	ref string,
+	version uint64,
+	spec swarm.SecretSpec,
+	guardsData bool,
+) error {
 	m, err := c.ActiveManager()
 	if err != nil {
 		return err
@@ -219,6 +236,11 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 			if err != nil {
 				return err
 			}
+			if user := findUserWithData(tx.Snapshot, old); guardsData && user != "" {
+				return invalidArgument("%[1]s: secret %[2]s has another value, which the data of service %[3]s may "+
+					"need: put that value back into the file, or change it with 'shoal secret rotate %[2]s FILE'",
+					errOnlyLabels(), old.Spec.Name, user)
+			}
 
 			return createSecretVersion(ctx, tx, old, spec, newID, cluster.MadeByDeploy)
 		}
@@ -236,6 +258,23 @@ func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, 
 		}
 		return nil
 	})
+}
+
+// findUserWithData returns the name of a service of the secret's stack that uses it and keeps data, or "".
+func findUserWithData(snap *store.Snapshot, secret *cluster.Secret) string {
+	refersToIt := func(r *swarm.SecretReference) bool { return r.SecretName == secret.Spec.Name }
+	for _, s := range snap.StackServices(secret.Spec.Labels[cluster.LabelStack]) {
+		c := s.Spec.TaskTemplate.ContainerSpec
+		if c == nil || !slices.ContainsFunc(c.Secrets, refersToIt) {
+			continue
+		}
+
+		// In the mode compose, the volumes of an image keep data without a mount.
+		if slices.ContainsFunc(c.Mounts, cluster.HoldsData) || len(passwords.ListVolumesOf(snap, []string{s.ID})) > 0 {
+			return s.Spec.Name
+		}
+	}
+	return ""
 }
 
 // UpdateConfig replaces a config's labels if version is current. It treats new data as [Control.UpdateSecret] does.
@@ -364,7 +403,8 @@ func keepGeneratedValue(tx *store.Tx, s *cluster.Secret, value []byte) {
 	tx.Write(store.PutSpec(record))
 }
 
-// RemoveConfig removes a config that no service uses.
+// RemoveConfig removes a config that no service uses. It removes a revision of a deployed stack only by its name, so
+// that the cleanup `config rm $(config ls -q)` spares the stack's history.
 func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 	m, err := c.ActiveManager()
 	if err != nil {
@@ -375,6 +415,11 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 		cfg, err := findTarget(ctx, tx.Snapshot, "config", ref, configName)
 		if err != nil {
 			return err
+		}
+		if !m.isDeploy && ref != cfg.Spec.Name && isRevisionInUse(tx.Snapshot, cfg) {
+			return invalidArgument("config '%[1]s' is in use by stack %[2]s, as a revision to roll back to: "+
+				"to delete it all the same, name it: shoal config rm %[1]s",
+				cfg.Spec.Name, cfg.Spec.Labels[cluster.LabelStack])
 		}
 		if err := checkEdgeConfigUnused(tx.Snapshot, cfg.Spec.Name); err != nil {
 			return err
@@ -389,6 +434,16 @@ func (c *Control) RemoveConfig(ctx context.Context, ref string) error {
 		releaseClaim(tx, cluster.ClaimName(cluster.KindConfig, cfg.Spec.Name), cfg.ID)
 		return nil
 	})
+}
+
+// isRevisionInUse reports whether a config is a revision of a stack that has services. Docker's `stack rm` removes
+// those first, but a rollout may create more until its revision is gone.
+func isRevisionInUse(snap *store.Snapshot, cfg *cluster.Config) bool {
+	name := cfg.Spec.Labels[cluster.LabelStack]
+	if stack, exists := store.Get[*cluster.Stack](snap, name); exists && stack.IsRollingOut() {
+		return false
+	}
+	return cluster.RevisionNumber(&cfg.Spec) > 0 && len(snap.StackServices(name)) > 0
 }
 
 // releaseClaim deletes a claim if owner holds it.

@@ -65,6 +65,50 @@ func TestDockersStackRmKeepsTheKeysToData(t *testing.T) {
 	w.want(errorOf(create("gone", "gonex_key")), "")
 }
 
+func TestDockersDeployKeepsTheSecretOfData(t *testing.T) {
+	for mounts, isRefused := range map[string]bool{
+		``: false,
+		`{"Type":"volume","Source":"shop_data","Target":"/d"}`:                 true,
+		`{"Type":"bind","Source":"/srv/shop","Target":"/d"}`:                   true,
+		`{"Type":"volume","Source":"shop_data","Target":"/d","ReadOnly":true}`: false,
+	} {
+		w := newTwoStacks(t)
+		labels := map[string]string{cluster.LabelStack: "shop"}
+		spec := swarm.SecretSpec{Name: "shop_pw", Labels: labels, Data: []byte("a")}
+		id, err := w.CreateSecret(w.root, spec)
+		w.want(err, "")
+		reference := `{"SecretID":"` + id + `","SecretName":"shop_pw","File":{"Name":"pw","UID":"0","GID":"0"}}`
+		w.want(w.deploy(w.root, "shop_db", onContainer(`"Mounts":[`+mounts+`],"Secrets":[`+reference+`]`)), "")
+
+		stored, _ := w.store.Snapshot().SecretByName(spec.Name)
+		w.want(w.UpdateSecretAsDocker(w.root, id, stored.Version.Index, spec), "")
+
+		spec.Data = []byte("b")
+		err = w.UpdateSecretAsDocker(w.root, id, stored.Version.Index, spec)
+		if isRefused {
+			w.wantText(err, "only updates to Labels are allowed: secret shop_pw has another value")
+			err = w.UpdateSecret(w.root, id, stored.Version.Index, spec)
+		}
+		w.want(err, "")
+	}
+}
+
+func TestACleanupOfConfigsSparesTheRevisionsOfAStack(t *testing.T) {
+	w := newTwoStacks(t)
+	w.want(w.deploy(w.root, "shop_web", scaledTo(1)), "")
+	create := func(stack string) string {
+		labels := map[string]string{cluster.LabelStack: stack, cluster.LabelRevision: "1"}
+		spec := swarm.ConfigSpec{Name: cluster.RevisionName(stack, 1), Labels: labels, Data: []byte("{}")}
+		id, err := w.CreateConfig(w.root, spec)
+		w.want(err, "")
+		return id
+	}
+
+	w.wantText(w.RemoveConfig(w.root, create("shop")), "shoal config rm shop.revision.1")
+	w.want(w.RemoveConfig(w.root, "shop.revision.1"), "")
+	w.want(w.RemoveConfig(w.root, create("gone")), "")
+}
+
 func TestHowLongARemovalKeepsASecret(t *testing.T) {
 	w := newTwoStacks(t)
 	w.put(store.Create(&cluster.Volume{ID: "db", Name: "shop_db", Owners: []string{cluster.StackOwner("shop")}}))

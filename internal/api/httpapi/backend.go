@@ -134,6 +134,8 @@ type Secrets interface {
 	Secret(ctx context.Context, idOrName string) (*swarm.Secret, error)
 	CreateSecret(ctx context.Context, spec swarm.SecretSpec) (id string, err error)
 	UpdateSecret(ctx context.Context, id string, version uint64, spec swarm.SecretSpec) error
+	// UpdateSecretAsDocker does the same, but creates no new version while a service with data uses the secret.
+	UpdateSecretAsDocker(ctx context.Context, id string, version uint64, spec swarm.SecretSpec) error
 	// RemoveSecret returns InvalidArgument while a service uses the secret.
 	RemoveSecret(ctx context.Context, idOrName string) error
 	// RemoveSecretAsDocker does the same, but may keep a secret that a `stack rm` names, for the stack's data.

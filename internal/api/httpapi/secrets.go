@@ -90,7 +90,10 @@ func (a *api) updateSecret(c *call) error {
 		return err
 	}
 
-	return a.Control.UpdateSecret(c.Context(), c.pathParam, version, spec)
+	if shoalapi.IsOwnClient(c.UserAgent()) {
+		return a.Control.UpdateSecret(c.Context(), c.pathParam, version, spec)
+	}
+	return a.Control.UpdateSecretAsDocker(c.Context(), c.pathParam, version, spec)
 }
 
 func (a *api) rotateSecret(c *call) error {
