@@ -22,7 +22,7 @@ type dataKeeper struct {
 }
 
 const (
-	mariadbQuery = "mariadb -psecret --skip-column-names --execute "
+	mariadbQuery = "mariadb -h 127.0.0.1 -psecret --skip-column-names --execute "
 	tlsQuery     = "psql 'host=postgres user=postgres password=secret sslmode=require' -qAtc "
 
 	// askSentinel sets $master and $replica to addresses. It fails unless Sentinel knows exactly one, other, replica.

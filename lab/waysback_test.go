@@ -176,9 +176,9 @@ func (d databasesLab) deployRelease(name, script string) error {
 
 // mountOwnDisk creates the tables, and then moves PostgreSQL's files to a loop device.
 func (d databasesLab) mountOwnDisk() {
-	d.waitOutput(1, "CREATE TABLE", "exec", "shop_postgres.1", "psql", "-U", "postgres",
+	d.waitOutput(1, "CREATE TABLE", "exec", "shop_postgres.1", "psql", "user=postgres host=127.0.0.1 password=secret",
 		"-c", "create table notes (n bigint primary key)")
-	d.waitOutput(1, "done", "exec", "shop_mariadb.1", "mariadb", "-psecret", "-Ne",
+	d.waitOutput(1, "done", "exec", "shop_mariadb.1", "mariadb", "-h127.0.0.1", "-psecret", "-Ne",
 		"create database shop; create table shop.notes (n bigint primary key); select 'done'")
 
 	d.shoal(1, "service", "scale", "shop_postgres=0")

@@ -42,6 +42,7 @@ type activityHistory struct {
 
 	idleSince     time.Time
 	idleDiskBytes uint64    // as of idleSince
+	workedAt      time.Time // zero until it has been seen at work
 	connectedAt   time.Time // when it last had an outbound connection
 
 	// stirredAt is when it last changed its listeners, used an outbound connection, or waited on one.
@@ -83,7 +84,9 @@ func (h *activityHistory) hasUnreadRequest() bool {
 }
 
 // noteWork starts the idle time anew.
-func (h *activityHistory) noteWork() { h.idleSince, h.idleDiskBytes = h.sampledAt, h.last.DiskBytes }
+func (h *activityHistory) noteWork() {
+	h.workedAt, h.idleSince, h.idleDiskBytes = h.sampledAt, h.sampledAt, h.last.DiskBytes
+}
 
 // noteOutbound adds the state of the outbound connections to the latest sample.
 func (h *activityHistory) noteOutbound(o sockets.Outbound) {
@@ -126,6 +129,9 @@ func (m *monitor) watchForIdleness(ctx context.Context, t *cluster.Task, age tim
 	hasOwnTimeout := t.Readiness != nil && t.Readiness.Timeout > 0
 	if hasOwnTimeout || !cluster.IsComposeMode(t.Labels) {
 		m.runner.updateStartup(clearIdleness)
+		if cluster.IsComposeMode(t.Labels) && !t.HasListener() {
+			m.sampleActivity(ctx) // its work may show that it is still initializing
+		}
 		return
 	}
 
@@ -153,7 +159,7 @@ func (m *monitor) watchForIdleness(ctx context.Context, t *cluster.Task, age tim
 	isIdle, wasConnected := hasIdledFor(cluster.IdleTime), time.Since(h.connectedAt) < cluster.IdleTime
 
 	// Nothing follows from the rest of other tasks, so it is not worth a write to the Raft log.
-	isJudged := hasListener(t.Sockets) || !m.health.isPassing()
+	isJudged := hasListener(t.Sockets) || !m.health.isPassing() || len(t.AwaitedPorts)+len(t.ExpectedPorts()) > 0
 	isResting := isJudged && hasIdledFor(cluster.RestTime) && time.Since(h.stirredAt) >= cluster.RestTime
 	isCalled := isResting && hasListener(t.Sockets) && m.runner.agent.isCalledAtFormerPort(t)
 

@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -47,6 +49,27 @@ func checkExpectedPorts(t *cluster.Task) *cluster.Finding {
 	return nil
 }
 
+// watchLoopback notes the work of a task that listens only on loopback, and returns a finding while that work goes on.
+// Such a task may be a temporary server that loads its first data, so "bind to 0.0.0.0" would be wrong advice.
+func (m *monitor) watchLoopback(t *cluster.Task) *cluster.Finding {
+	if !t.ListensOnlyOnLoopback() {
+		return nil
+	}
+
+	m.loopbackWorkAt = m.activity.workedAt
+	if time.Since(m.loopbackWorkAt) >= cluster.RestTime {
+		return nil
+	}
+
+	message := fmt.Sprintf("is still busy, and so far listens only on %s", t.Sockets.Listening[0])
+	return &cluster.Finding{Kind: cluster.FindingNotListening, Message: message}
+}
+
+// waitedSince returns how long the task has had for its ports since start. Its work on loopback starts the wait anew.
+func (m *monitor) waitedSince(start time.Time) time.Duration {
+	return min(time.Since(start), time.Since(m.loopbackWorkAt))
+}
+
 // hasWaitedForExpectedPorts reports whether a task that lacks an expected port must do without it.
 func (m *monitor) hasWaitedForExpectedPorts(t *cluster.Task) bool {
 	worksInPart := servesClients(t) || m.health.isHealthy()
@@ -54,13 +77,13 @@ func (m *monitor) hasWaitedForExpectedPorts(t *cluster.Task) bool {
 		m.worksSince = time.Now()
 	}
 
-	return m.isOutOfPatience(t) || (worksInPart && time.Since(m.worksSince) >= furtherPortPatience)
+	return m.isOutOfPatience(t) || (worksInPart && m.waitedSince(m.worksSince) >= furtherPortPatience)
 }
 
 // awaitsVerdict reports whether a task that may have moved its port stays starting a little longer, so that its rollout
 // can fail it. Once it counts as running, the connections that wait for the service are refused.
 func (m *monitor) awaitsVerdict(t *cluster.Task) bool {
-	if time.Since(m.worksSince) >= furtherPortPatience+verdictTime || m.isOutOfPatience(t) {
+	if m.waitedSince(m.worksSince) >= furtherPortPatience+verdictTime || m.isOutOfPatience(t) {
 		return false
 	}
 
@@ -77,9 +100,10 @@ func servesClients(t *cluster.Task) bool {
 }
 
 func (m *monitor) isOutOfPatience(t *cluster.Task) bool {
-	patience := cluster.PortPatience
-	if t.Readiness.Timeout > 0 {
-		patience = min(patience, t.Readiness.Timeout)
-	}
-	return time.Since(m.startedAt) >= patience
+	return m.waitedSince(m.startedAt) >= cluster.PortPatience || time.Since(m.startedAt) >= readyTimeout(t)
+}
+
+// readyTimeout returns how long a task that has a [cluster.Readiness] may take to start.
+func readyTimeout(t *cluster.Task) time.Duration {
+	return cmp.Or(t.Readiness.Timeout, cluster.DefaultReadyTimeout)
 }

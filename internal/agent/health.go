@@ -24,6 +24,10 @@ const (
 	maxEarlyProbePause = 5 * time.Second
 )
 
+// maxInitPause is how long a program may rest during its initialization. One that rests longer probably never listens,
+// like a worker from a web server's image, and must get to pass its check before it fails as idle.
+const maxInitPause = cluster.IdleTime * 3 / 4
+
 // healthState is what a [monitor] knows about its container's health check.
 type healthState struct {
 	status    container.HealthStatus
@@ -168,7 +172,8 @@ func (m *monitor) probeEarly(ctx context.Context, t *cluster.Task, age time.Dura
 	}
 
 	// A program that has just opened a port is likely to pass now, or very soon.
-	if t.Sockets != nil && len(t.Sockets.Listening) > h.listeners {
+	countsPass := !m.mayBeInitializing(t, age)
+	if countsPass && t.Sockets != nil && len(t.Sockets.Listening) > h.listeners {
 		h.listeners = len(t.Sockets.Listening)
 		h.probeBackoff, h.nextProbeAt = 0, time.Time{}
 	} else if age < minEarlyProbePause {
@@ -182,7 +187,19 @@ func (m *monitor) probeEarly(ctx context.Context, t *cluster.Task, age time.Dura
 	}
 
 	h.probeBackoff = min(max(2*h.probeBackoff, minEarlyProbePause), maxEarlyProbePause)
-	m.launchProbe(ctx, true)
+	m.launchProbe(ctx, countsPass)
+}
+
+// mayBeInitializing reports whether a task has yet to open a port although its image exposes one. On an empty volume, a
+// database's entry point first runs a temporary server on a Unix socket or on loopback, which passes the usual checks.
+func (m *monitor) mayBeInitializing(t *cluster.Task, age time.Duration) bool {
+	if t.Sockets == nil || t.HasListener() || len(listExposedPorts(m.info.Config)) == 0 {
+		return false
+	}
+
+	// A task that resumes after a sleep has its data, and a request waits for it.
+	pause := min(age, time.Since(m.activity.workedAt))
+	return !t.Resumes && pause < maxInitPause && age < readyTimeout(t)/2
 }
 
 func (m *monitor) launchProbe(ctx context.Context, countsPass bool) {

@@ -114,19 +114,22 @@ func portStatus(t *cluster.Task, info *container.InspectResponse) swarm.PortStat
 
 // exposedPort returns a container's only exposed TCP port, or 0. Of several, any might be meant for administration.
 func exposedPort(c *container.Config) uint16 {
+	if ports := listExposedPorts(c); len(ports) == 1 {
+		return ports[0]
+	}
+	return 0
+}
+
+// listExposedPorts returns a container's exposed TCP ports.
+func listExposedPorts(c *container.Config) (ports []uint16) {
 	if c == nil {
-		return 0
+		return nil
 	}
 
-	var ports []uint16
 	for p := range c.ExposedPorts {
 		if p.Proto() == network.TCP {
 			ports = append(ports, p.Num())
 		}
 	}
-	if len(ports) != 1 {
-		return 0
-	}
-
-	return ports[0]
+	return ports
 }

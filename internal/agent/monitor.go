@@ -48,6 +48,8 @@ type monitor struct {
 	hasScanned bool      // the present request for a scan is answered
 	isPaused   bool      // by a user
 	stopReason string    // why the monitor has stopped the container
+
+	loopbackWorkAt time.Time // see watchLoopback
 }
 
 // startMonitor starts the container's monitor. The caller must call stop, which waits for the monitor to exit and
@@ -198,6 +200,10 @@ func (m *monitor) checkStarting(ctx context.Context, t *cluster.Task) (stopReaso
 	m.watchForIdleness(ctx, t, age)
 
 	timeout, isOverdue := m.checkDeadline(t)
+	if busy := m.watchLoopback(t); busy != nil && portFinding != nil && !isOverdue {
+		portFinding = busy
+	}
+
 	if age < findingDelay && !isOverdue {
 		if t.HasListener() && t.Readiness.ReportsSockets {
 			r.reportSockets(t.Sockets) // the connections of other services may be waiting for that
