@@ -170,7 +170,7 @@ type Task struct {
 	PreviewHosts string `json:",omitempty"`
 	// Side is set for a task that is no replica of its service.
 	Side *Side `json:",omitempty"`
-	// Moving marks a task that is being replaced by one on a node with fewer of the service's tasks.
+	// Moving marks a task that is being replaced by one on another node, for a rebalance or a start-first drain.
 	Moving bool `json:",omitempty"`
 	// Canary marks an extra task with a template on trial, in a slot of its own.
 	Canary bool `json:",omitempty"`

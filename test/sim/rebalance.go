@@ -43,6 +43,12 @@ func (ck *checker) checkMove(after *store.Snapshot, t *cluster.Task) {
 		return
 	}
 
+	// A drain moves all of a node's tasks at once, whatever else their services do.
+	n, ok := after.Node(t.NodeID)
+	if !ok || ck.changedSinceRound(n) || n.Spec.Availability == swarm.NodeAvailabilityDrain {
+		return
+	}
+
 	ck.world.stats.Moved++
 	if !svc.Rebalancing && svc.Spec.Labels[cluster.LabelRebalance] != cluster.RebalanceAuto {
 		ck.world.failf("task %s moves although service %s is not being rebalanced", t.ID, svc.ID)

@@ -75,7 +75,7 @@ func (b *planBuilder) ineligibleReason(n *cluster.Node) string {
 	case n.Status.State == swarm.NodeStateDown:
 		return "its node is down"
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
-		return "its node is drained"
+		return reasonDrained
 	case !b.meetsConstraints(p, n):
 		return "its node does not meet the constraints"
 	case p != nil && !cluster.SupportsPlatform(p.Platforms, n.Description.Platform):

@@ -33,6 +33,10 @@ func (b *planBuilder) reconcileSlot(s *slot, rolling bool) {
 	}
 
 	cur := s.current
+	if b.mayOutlastDrain(cur) && b.relocateFromDrain(s) {
+		return
+	}
+
 	if rolling && !b.isServing(cur) && b.isOutdated(cur) {
 		b.updateSlot(s)
 		return
@@ -127,7 +131,7 @@ func (b *planBuilder) findStandIn(s *slot) *cluster.Task {
 	var best *cluster.Task
 	for _, t := range s.tasks {
 		running := t.DesiredState == swarm.TaskStateRunning && t.Status.State == swarm.TaskStateRunning
-		if t == cur || !running || b.evictionReason(t) != "" {
+		if t == cur || !running || (b.evictionReason(t) != "" && !b.awaitsSuccessor(s, t)) {
 			continue
 		}
 
@@ -179,7 +183,7 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 	case b.meeting.Summons(t):
 		return "its companions are on another node"
 	case n.Spec.Availability == swarm.NodeAvailabilityDrain:
-		return "its node is drained"
+		return reasonDrained
 	case !t.Global && !b.meetsConstraints(t.Spec.Placement, n):
 		return "its node no longer meets its constraints"
 	}

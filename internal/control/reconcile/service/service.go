@@ -24,7 +24,7 @@
 //   - A task is meant to run ([cluster.Task.WantsToRun]) until its desired state becomes shutdown or remove. It is
 //     serving if it is also running and may stay on its node.
 //   - An eviction replaces a task whose node can no longer host it. A relocation replaces a healthy task to even out
-//     the spread across nodes.
+//     the spread across nodes, or to leave a drained node start-first.
 //   - A held service ([cluster.Hold]) has no outdated task and no rollout. Its new tasks get the template in force.
 //   - A canary is an extra task with a new template, in a slot of its own ([cluster.Canary]). Until the promotion, the
 //     other slots are planned like those of a held service.
@@ -217,14 +217,17 @@ func nodeChanged(a, b *cluster.Node) bool {
 		!maps.Equal(a.Description.Engine.Labels, b.Description.Engine.Labels)
 }
 
-// awaitsRunningTasks reports whether the task's service is being updated or rebalanced, or is in a gap. All of these
-// advance when a new task starts running.
+// awaitsRunningTasks reports whether the task's service is being updated or is in a gap, or its slot moves to another
+// node. All of these advance when a new task starts running.
 func awaitsRunningTasks(snap *store.Snapshot, t *cluster.Task) bool {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	if !ok {
 		return false
 	}
 	if svc.ShouldRebalance() || svc.Gap.IsOpen() {
+		return true
+	}
+	if !t.Global && isRelocating(&slot{current: t, tasks: slices.Collect(snap.TasksInSlot(svc.ID, t.Slot))}) {
 		return true
 	}
 
