@@ -26,11 +26,11 @@
 // Each box is a network namespace.
 //
 //	+- sandbox -+        +- host ------------------------------+
-//	|      eth0 |--veth--| shoal-gw --routing-- shoal-vx       |==VXLAN==> routing mesh on other nodes
+//	|      eth1 |--veth--| shoal-gw --routing-- shoal-vx       |==VXLAN==> routing mesh on other nodes
 //	|           |        |               +----- uplink (NAT)   |
 //	|           |        +-------------------------------------+
 //	|           |        +- segment, one per overlay network --+
-//	|      eth1 |--veth--| br0 ---------------- vxlan0         |==VXLAN==> same network on other nodes
+//	|      eth0 |--veth--| br0 ---------------- vxlan0         |==VXLAN==> same network on other nodes
 //	+-----------+        +-------------------------------------+
 //
 // A VXLAN device sends its packets from the namespace in which it was created. That is the host or, for encrypted

@@ -169,10 +169,13 @@ func nameInterfaces(all []*endpoint, want []engine.EndpointRequest) error {
 		ep.Interface = name
 	}
 
-	for _, ep := range all {
-		for i := 0; ep.Interface == ""; i++ {
-			if name := fmt.Sprintf("%s%d", ep.net.InterfacePrefix(), i); !has(name) {
-				ep.Interface = name
+	// A task's way out comes last, like Docker's docker_gwbridge. Programs announce the address of eth0 to their peers.
+	for _, isWayOut := range []bool{false, true} {
+		for i, ep := range all {
+			for n := 0; ep.Interface == "" && want[i].IsIsolated == isWayOut; n++ {
+				if name := fmt.Sprintf("%s%d", ep.net.InterfacePrefix(), n); !has(name) {
+					ep.Interface = name
+				}
 			}
 		}
 	}

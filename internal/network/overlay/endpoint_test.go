@@ -9,9 +9,40 @@ import (
 	apinetwork "github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/network/netns"
 )
 
 // TestInterfaces checks custom interface names and sysctls, also after a repair.
+func TestATasksWayOutIsNamedLast(t *testing.T) {
+	l := newLab(t, 1)
+	h := l.hosts[0]
+	l.createNetwork(h, apinetwork.CreateRequest{Name: "inner", Internal: true})
+	wantNames := func(id, wayOut, inner string) {
+		t.Helper()
+		req := onNetworks("bridge", "inner")
+		req.Networks[0].IsIsolated = true
+		sb, err := h.kernel.Attach(t.Context(), id, req)
+		l.must(err)
+		if got := []string{sb.Endpoints[0].Interface, sb.Endpoints[1].Interface}; got[0] != wayOut || got[1] != inner {
+			t.Errorf("%s: got the interfaces %q, want %s and %s", id, got, wayOut, inner)
+		}
+
+		ns, err := netns.Open(sb.NetNS)
+		l.must(err)
+		defer ns.Close()
+		if routes := l.sh(ns, "ip", "route", "show", "default"); !strings.Contains(routes, "dev "+wayOut) {
+			t.Errorf("%s: got the default route %q, want it on %s", id, routes, wayOut)
+		}
+	}
+	wantNames("new", "eth1", "eth0")
+
+	// A container of 0.7.0 has its way out as eth0, and keeps that under the next daemon.
+	l.runOn(h, "old", onNetworks("bridge", "inner"))
+	l.must(h.kernel.Close())
+	l.open(h)
+	wantNames("old", "eth0", "eth1")
+}
+
 func TestInterfaces(t *testing.T) {
 	l := newLab(t, 1)
 	h := l.hosts[0]
