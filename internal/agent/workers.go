@@ -13,16 +13,31 @@ import (
 )
 
 // This file finds work that uses no CPU, in the services that may sleep: the output of a worker, which is a task that
-// listens on no port, and detached execs. See ADR 143.
+// listens on no port, a server's steady output, and detached execs. See ADR 143.
 
 // maxStrayBytes is how much an idle container may receive in one round, as multicasts from its bridge.
 const maxStrayBytes = 2 << 10
 
-// outputCounters is what a worker has done since its start.
+// minBusyRounds is how many rounds in a row show that a server runs a job.
+const minBusyRounds = 2
+
+// outputCounters is what a task has done since its start.
 type outputCounters struct {
 	loggedAt       time.Time
 	written        uint64
 	sent, received int64 // of the outside
+
+	accepted   uint64 // connections to a server
+	busyRounds int    // for how many rounds in a row a server has worked on its own
+}
+
+// countBusyRounds returns for how many rounds in a row a server has logged and written a file although nobody has
+// connected to it. Less proves nothing: a health check fills logs, and an idle database takes checkpoints.
+func (c outputCounters) countBusyRounds(earlier outputCounters) int {
+	if c.loggedAt.Equal(earlier.loggedAt) || c.written == earlier.written || c.accepted != earlier.accepted {
+		return 0
+	}
+	return earlier.busyRounds + 1
 }
 
 // describeSince returns what the worker has done since the earlier counters were read, or "".
@@ -53,26 +68,35 @@ func (o workerOutput) quietFor() time.Duration {
 	return max(o.sampledAt.Sub(o.at), time.Nanosecond)
 }
 
-// watchWorkers notes the output of those running tasks that are workers and may sleep. It has one caller at a time.
+// watchWorkers notes the output of those running tasks that may sleep. It has one caller at a time.
 func (a *Agent) watchWorkers(ctx context.Context, running []usage.Measurement) {
 	now, previous := time.Now(), a.use.workers
 	a.use.workers = nil
 
 	for _, t := range running {
-		r := a.findWatchedWorker(t.Subject)
+		r := a.findWatchedRunner(t.Subject)
 		if r == nil {
 			continue
 		}
 
 		earlier, isKnown := previous[t.ID]
 		counters := r.readOutput(ctx, earlier)
+		if isKnown {
+			counters.busyRounds = counters.countBusyRounds(earlier)
+		}
 		if a.use.workers == nil {
 			a.use.workers = map[string]outputCounters{}
 		}
 		a.use.workers[t.ID] = counters
 
+		isServer := (&cluster.Task{Sockets: r.currentDiagnosis().sockets}).HasListener()
 		a.use.edit(t.ServiceID, func(use *serviceUse) {
 			switch what := counters.describeSince(earlier); {
+			case isServer && counters.busyRounds >= minBusyRounds:
+				use.output.what, use.output.at = "keeps writing files and log lines", now
+			case isServer && use.output.what == "":
+				return // a stack without a worker needs no quiet minute
+			case isServer:
 			case isKnown && what != "":
 				use.output.what, use.output.at = what, now
 			case use.output.at.IsZero():
@@ -92,8 +116,8 @@ func (a *Agent) watchWorkers(ctx context.Context, running []usage.Measurement) {
 	}
 }
 
-// findWatchedWorker returns the runner of a task that may sleep and listens on no port, or else nil.
-func (a *Agent) findWatchedWorker(t usage.Subject) *runner {
+// findWatchedRunner returns the runner of a replica that may sleep, or else nil.
+func (a *Agent) findWatchedRunner(t usage.Subject) *runner {
 	if !a.use.edit(t.ServiceID, func(*serviceUse) {}) {
 		return nil
 	}
@@ -102,7 +126,7 @@ func (a *Agent) findWatchedWorker(t usage.Subject) *runner {
 	r := a.runners[t.ID]
 	a.mu.Unlock()
 
-	if r == nil || r.currentTask().IsSide() || (&cluster.Task{Sockets: r.currentDiagnosis().sockets}).HasListener() {
+	if r == nil || r.currentTask().IsSide() {
 		return nil
 	}
 	return r
@@ -124,6 +148,10 @@ func (r *runner) readOutput(ctx context.Context, c outputCounters) outputCounter
 
 	if activity, err := cfg.Engine.Activity(ctx, status.ContainerID); err == nil {
 		c.written = activity.WrittenBytes
+	}
+
+	if contacts, err := cfg.Engine.Contacts(ctx, status.ContainerID); err == nil {
+		c.accepted = contacts.Accepted
 	}
 
 	if cfg.CountOutsideData != nil {
