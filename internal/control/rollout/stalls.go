@@ -19,7 +19,7 @@ import (
 // A deploy changes a service once its dependencies are up, and leaves a finished job alone. Compose starts both as soon
 // as a dependency with the condition service_started has started, and some files rely on that: a store may be unhealthy
 // until a job has unsealed it. So a rollout follows Compose for as long as a dependency has a stalled task, which is
-// one that fails its health check, and has stopped working toward passing it. See ADR 146.
+// one that fails its health check or lacks a published port, and has stopped working toward that. See ADR 146.
 
 const (
 	// longStall is how long a task must have been starting before a step that may be needless or do harm. For other
@@ -53,7 +53,7 @@ func (v *View) findStall(s *cluster.Service) (last *stall) {
 		// A program that listens only for its key is reported for its port, and not for its health check.
 		isUnhealthy := t.Finding.Kind == cluster.FindingHealthCheck ||
 			(t.Finding.Kind == cluster.FindingWrongPort && status.HasHealthCheck(&s.Service))
-		if isUnhealthy && (last == nil || t.UpdatedAt.After(last.since)) {
+		if (isUnhealthy || v.awaitsPublishedPort(s, t)) && (last == nil || t.UpdatedAt.After(last.since)) {
 			last = &stall{task: t, since: t.UpdatedAt}
 		}
 	}
@@ -63,6 +63,19 @@ func (v *View) findStall(s *cluster.Service) (last *stall) {
 	}
 	return last
 }
+
+// awaitsPublishedPort reports whether a task with a finding has yet to open a published port that has worked before.
+func (v *View) awaitsPublishedPort(s *cluster.Service, t *cluster.Task) bool {
+	lacksPort := t.Finding.Kind == cluster.FindingNotListening || t.Finding.Kind == cluster.FindingWrongPort
+	if !lacksPort || len(cluster.PublishedTargets(&s.Spec)) == 0 {
+		return false
+	}
+
+	// A new version that listens in a new place has probably moved its port, which no job fixes.
+	return v.isGoingBack() || (len(t.AwaitedPorts) > 0 && !v.listensElsewhere(t))
+}
+
+func (v *View) isGoingBack() bool { return v.rollout.IsRollback || len(v.rollout.Undo) > 0 }
 
 // hasLasted reports whether a stall is reason enough to act. A task that does not listen is likelier to be slow than to
 // wait for a request.
@@ -226,7 +239,7 @@ func (v *View) planRerun(s *cluster.Service, st *stall) *swarm.ServiceSpec {
 
 	// On the way back, the job may be a migration that meets newer tables, or a seed whose rows have been restored.
 	awaiters := v.listAwaiters(name)
-	isGoingBack := v.rollout.IsRollback || len(v.rollout.Undo) > 0
+	isGoingBack := v.isGoingBack()
 	isRisky := isGoingBack && (len(awaiters) > 0 || v.rollout.Restore != nil)
 	isMigration := slices.ContainsFunc(awaiters, func(a *cluster.Service) bool { return sharesCode(spec, &a.Spec, st) })
 	if (isGoingBack && isMigration) || !v.hasLasted(st, isRisky) {
