@@ -25,7 +25,7 @@ func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.
 		labelWarnings(s), fieldWarnings(s),
 		dataWarnings(view, snap, s, old), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(s), readingWarnings(s, old),
-		tagWarnings(s), canaryWarnings(snap, s, old), OpenDatabaseWarnings(snap, s), roomWarnings(snap, s),
+		tagWarnings(s), canaryWarnings(snap, s, old), newDatabaseWarnings(snap, s, old), roomWarnings(snap, s),
 		secretWarnings(snap, s, old), unsupportedLimitWarnings(snap, s), hiddenHostWarnings(view, snap, s, old))
 }
 
@@ -37,6 +37,14 @@ func copyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 
 	warnings := slices.DeleteFunc(homes.Warnings(snap, s), isAmong(homes.Warnings(snap, old)))
 	return append(warnings, homes.WarnOfEndedReplication(snap, s, old)...)
+}
+
+// newDatabaseWarnings returns those of [OpenDatabaseWarnings] that the change brings about.
+func newDatabaseWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
+	if old == nil {
+		return OpenDatabaseWarnings(snap, s)
+	}
+	return slices.DeleteFunc(OpenDatabaseWarnings(snap, s), isAmong(OpenDatabaseWarnings(snap, old)))
 }
 
 // secretWarnings names the new variables that get what an editor on Windows has added to a secret.

@@ -139,7 +139,7 @@ func OrderRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 		return []Risk{{
 			Text: fmt.Sprintf("%s is updated stop-first, not start-first, because two tasks would write to %s",
 				svc.Spec.Name, NameVolumes(names)),
-			Remedy:  "set the order to stop-first, or see 'shoal docs rolling-updates'",
+			Remedy:  "for files such as uploads, but never a database, allow that with " + allowOverlap,
 			Command: stopFirst,
 		}}
 	}

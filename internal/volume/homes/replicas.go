@@ -116,7 +116,8 @@ func crowdingRisks(snap *store.Snapshot, svc *cluster.Service) []Risk {
 	}
 
 	return []Risk{{
-		Text: fmt.Sprintf("%s has %d replicas for %s, so several write to %s at once, which destroys a database",
+		Text: fmt.Sprintf("%s has %d replicas for %s, so several write to %s at once, "+
+			"which suits uploads but destroys a database",
 			svc.Spec.Name, svc.Replicas(), text.Count(nodes, "node"), NameVolumes(names)),
 		Remedy:  "put {{.Task.Slot}} into a volume's name, or accept it with " + allowOverlap,
 		Command: "shoal service ps " + svc.Spec.Name,
