@@ -1,0 +1,4 @@
+FROM python:3.11
+ENV PYTHONUNBUFFERED=1
+WORKDIR /app
+COPY *.py ./
