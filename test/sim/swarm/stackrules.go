@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -137,8 +138,9 @@ func (u *stackUser) checkRecovery(v verdict) {
 			hasUpgradedDatabase := d.hasWritten[in.release.DatabaseVersion] && d.isDamaged
 			mayStay = mayStay || d.hasWritten[in.release.Code] || hasUpgradedDatabase
 		})
-		if now := u.observe(); !mayStay && now.String() != v.serving.String() {
-			u.reportf(ruleRecovery, "after a failed release that has changed no data, %s runs, want %s", now, v.serving)
+		now := u.observe()
+		if want := u.addWorking(v.serving, now, in.release); !mayStay && now.String() != want.String() {
+			u.reportf(ruleRecovery, "after a failed release that has changed no data, %s runs, want %s", now, want)
 		}
 	}
 
@@ -146,6 +148,26 @@ func (u *stackUser) checkRecovery(v verdict) {
 	if hasGoodCode && u.visitors.have(steadyVisits) && !u.awaitTrue(u.visitors.areServed) {
 		u.reportf(ruleRecovery, "the site stays down, although its code is sound; %s runs", u.observe())
 	}
+}
+
+// addWorking returns what served before a failed release, but for the services that may keep that release and do: those
+// that it does not break, if its migration has succeeded or it has brought another volume.
+func (u *stackUser) addWorking(before, now serving, r release) serving {
+	code := u.traitOf(r.Code)
+	isMigration := func(p *appProcess) bool { return p.isMigration && p.serial == r.Serial }
+	hasMigrated := u.findProcess(isMigration) != nil && !code.breaksMigration()
+	if !hasMigrated && r.Volume == before.whole.Volume && r.Database == before.whole.Database {
+		return before
+	}
+
+	want := serving{counts: maps.Clone(before.counts)}
+	for service, versions := range now.counts {
+		isBroken := code.breaks(service) || (service == "web" && code.breaksPages())
+		if !isBroken && len(versions) == 1 {
+			want.counts[service] = versions
+		}
+	}
+	return want
 }
 
 // checkWarningOfDowngrade checks that a deploy which has put an old version back on upgraded files says so.
