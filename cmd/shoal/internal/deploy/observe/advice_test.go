@@ -189,7 +189,8 @@ func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
 	}{
 		"all is up": {[]string{"web"}, false, stays + migrated + adviceToFix},
 		"the old worker fails on the migrated data": {[]string{"web"}, true, stays + migrated +
-			"worker is down. To take the code and the data back: shoal stack rollback --with-data --to 3 shop"},
+			"worker is down. To take the code and the data back, without the writes since the deploy: " +
+			"shoal stack rollback --with-data --to 3 shop " + adviceToFix},
 		"it fails beside another volume": {nil, true, stays +
 			"worker is down. To return to revision 3 anyway: shoal stack rollback shop"},
 	} {

@@ -35,7 +35,7 @@ type wayOut struct {
 	stack   string
 	// restore is set if the data goes back too.
 	restore *shoalapi.StackRestore
-	// isOptional means that the site serves its earlier revision, and only the user can tell whether the data is sound.
+	// isOptional means that a fix may be the better way, which only the user can tell.
 	isOptional bool
 }
 
@@ -56,6 +56,8 @@ func (f failure) chooseWayOut() wayOut {
 		return wayOut{}
 	case onlyWorkingStay && target > 0 && (len(o.Migrated) == 0 || restore == nil):
 		way.purpose = fmt.Sprintf("To return to revision %d anyway", target)
+	case len(o.Working) > 0 && restore != nil && len(o.HostFolders) == 0:
+		way.purpose, way.restore, way.isOptional = withData+", without the writes since the deploy", restore, true
 	case hasStayed && restore != nil && len(o.HostFolders) == 0:
 		way.purpose, way.restore = withData, restore
 	case !hasStayed && hasReachedData && o.WentBack:
