@@ -316,7 +316,9 @@ func (m *monitor) checkRunning(ctx context.Context, t *cluster.Task) {
 	r.reportSockets(t.Sockets)
 }
 
-func isLeftRunning(f *cluster.Finding) bool { return f != nil && f.IsOverdue && f.Kind != cluster.FindingRoute }
+func isLeftRunning(f *cluster.Finding) bool {
+	return f != nil && f.IsOverdue && f.Kind != cluster.FindingRoute
+}
 
 // hasLostPort reports whether the task no longer serves a watched port that it served with the earlier sockets.
 func hasLostPort(t *cluster.Task, earlier *cluster.Sockets) bool {

@@ -1,11 +1,15 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 )
 
 // Compose starts the same container again where a swarm creates a new task. In the compatibility mode "compose", a new
@@ -24,6 +28,8 @@ type TaskFiles struct {
 	From string `json:",omitempty"`
 	// Failures counts the tasks in a row before this one that failed soon after their start.
 	Failures int `json:",omitempty"`
+	// SetAside is a task whose files version 0.7.0 has given up after a crash loop. Its container is kept for the user.
+	SetAside string `json:",omitempty"`
 }
 
 // KeepsIdentity reports whether each replica of a service keeps its host name through updates too. That
@@ -79,6 +85,26 @@ func (t *Task) WasInterrupted() bool {
 // UnhealthyContainer ends the Status.Err of a task that its node has stopped for failing its health check. The words
 // are Docker's, and must never change.
 const UnhealthyContainer = "dockerexec: unhealthy container"
+
+// MayBeOneOff reports whether a service has no restart policy in its Compose file, and nothing there marks it as a
+// server. As in Compose, it then stays down after a crash, unless it has listened. The stack may be nil.
+func (s *Stack) MayBeOneOff(spec *swarm.ServiceSpec) bool {
+	policy := cmp.Or(spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	isDefault := policy.Condition == swarm.RestartPolicyConditionOnFailure && policy.MaxAttempts == nil
+	if s == nil || !isDefault || !slices.Contains(s.WithoutRestart, spec.Name) {
+		return false
+	}
+
+	replicated := spec.Mode.Replicated
+	isSingle := replicated != nil && (replicated.Replicas == nil || *replicated.Replicas <= 1)
+	return isSingle && !HasHealthCheck(spec) && len(PortsOf(spec)) == 0 && !labels.WantEdge(spec.Labels)
+}
+
+// HasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.
+func HasHealthCheck(spec *swarm.ServiceSpec) bool {
+	c := spec.TaskTemplate.ContainerSpec
+	return c != nil && c.Healthcheck != nil && len(c.Healthcheck.Test) > 0 && c.Healthcheck.Test[0] != "NONE"
+}
 
 // OutlastsBadHealth reports whether the task keeps running if it turns unhealthy. With `restart: "no"`, its user has
 // asked to keep the process, which may have data in its memory.

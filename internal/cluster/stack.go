@@ -44,6 +44,9 @@ type Stack struct {
 	// Missed names the services that should have been running when they were removed, unless that was planned. A name
 	// counts only while its service is absent, and part of the live revision.
 	Missed []string `json:",omitempty"`
+	// WithoutRestart names, in order, the services to which their last deploy gave no restart policy. Their specs have
+	// "on-failure", and another value there would replace the tasks of an unchanged file. See [Stack.MayBeOneOff].
+	WithoutRestart []string `json:",omitempty"`
 	// ShownLimitations is a hash of the limitations that a deploy has shown last, which the next need not repeat.
 	ShownLimitations string `json:",omitempty"`
 }

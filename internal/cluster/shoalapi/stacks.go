@@ -43,6 +43,9 @@ type Submission struct {
 	// Inline names the secrets and configs that come from a variable or from the text of a Compose file. If a rotation
 	// has replaced such a value, the rotated one stays, and the deploy goes on.
 	Inline []string `json:",omitempty"`
+	// IsWithoutRestart says, by a service's full name, whether its file lacks a restart policy. For a service that is
+	// not listed, the stack keeps what it knows.
+	IsWithoutRestart map[string]bool `json:",omitempty"`
 	// ExternalVolumes names the volumes that must exist already. In the mode compose, the leader looks for them.
 	ExternalVolumes []string `json:",omitempty"`
 	// Prune removes the stack's other services, except those whose full names are in Keep.

@@ -189,7 +189,7 @@ func (v *View) mayWaitFor(s, other *cluster.Service) bool {
 // isKnownWorker reports whether a service ran before the rollout, and has never shown a sign of taking connections.
 func (v *View) isKnownWorker(s *cluster.Service) bool {
 	// Its health check may test a Unix socket, and on the host's network no listeners are reported.
-	if status.HasHealthCheck(&s.Service) || cluster.UsesNetwork(&s.Spec.TaskTemplate, cluster.HostNetwork) {
+	if cluster.HasHealthCheck(&s.Spec) || cluster.UsesNetwork(&s.Spec.TaskTemplate, cluster.HostNetwork) {
 		return false
 	}
 

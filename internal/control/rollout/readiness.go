@@ -138,7 +138,7 @@ func (v *View) waitsForItsClients(c *cluster.ServiceChange) bool {
 	}
 
 	// A route, a published port or a health check decides the question without them.
-	if s.WantsEdge() || len(cluster.PublishedTargets(&s.Spec)) > 0 || status.HasHealthCheck(&s.Service) {
+	if s.WantsEdge() || len(cluster.PublishedTargets(&s.Spec)) > 0 || cluster.HasHealthCheck(&s.Spec) {
 		return false
 	}
 	return slices.ContainsFunc(v.tasksOf(c.Name), v.restsOnOtherPort)

@@ -52,7 +52,7 @@ func (v *View) findStall(s *cluster.Service) (last *stall) {
 
 		// A program that listens only for its key is reported for its port, and not for its health check.
 		isUnhealthy := t.Finding.Kind == cluster.FindingHealthCheck ||
-			(t.Finding.Kind == cluster.FindingWrongPort && status.HasHealthCheck(&s.Service))
+			(t.Finding.Kind == cluster.FindingWrongPort && cluster.HasHealthCheck(&s.Spec))
 		if (isUnhealthy || v.awaitsPublishedPort(s, t)) && (last == nil || t.UpdatedAt.After(last.since)) {
 			last = &stall{task: t, since: t.UpdatedAt}
 		}

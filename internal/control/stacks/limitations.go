@@ -231,7 +231,7 @@ func (v *survey) isFinishedSeed(s *cluster.Service) bool {
 
 // mayBeSeed reports whether a spec fits a program that ends by itself. That of a worker without a restart key does too.
 func mayBeSeed(s *cluster.Service) bool {
-	return !status.RestartsAlways(&s.Service) && !hasEntrance(s) && !status.HasHealthCheck(&s.Service)
+	return !status.RestartsAlways(&s.Service) && !hasEntrance(s) && !cluster.HasHealthCheck(&s.Spec)
 }
 
 // add notes that a cause costs a subject some promises.

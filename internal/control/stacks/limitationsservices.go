@@ -19,7 +19,7 @@ import (
 // ports also lets a release with a wrong port go live.
 func (v *survey) checkRequests(s *cluster.Service) {
 	spec, name := &s.Spec, s.Spec.Name
-	hasCheck := status.HasHealthCheck(&s.Service)
+	hasCheck := cluster.HasHealthCheck(&s.Spec)
 	withoutPortCheck := []shoalapi.Promise{zeroDowntime, autoRollback}
 	if hasCheck {
 		withoutPortCheck = withoutPortCheck[:1]
@@ -157,7 +157,7 @@ func (v *survey) checkGap(s *cluster.Service) {
 	switch _, hasLabel := spec.Labels[cluster.LabelQueueTimeout]; {
 	case cluster.QueueTimeout(spec) > 0:
 		// Other services wait only until the task listens, however long its health check takes.
-		isChecked := hasEntrance(s) && status.HasHealthCheck(&s.Service)
+		isChecked := hasEntrance(s) && cluster.HasHealthCheck(&s.Spec)
 		check := spec.TaskTemplate.ContainerSpec.Healthcheck
 		if isChecked && !hasLabel && check.StartPeriod > cluster.QueueTimeout(spec) {
 			v.add(causeSlowStart, name, zeroDowntime)

@@ -317,11 +317,11 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	}
 }
 
-// hasUsedUpAttempts reports whether a replica stays down because its restart policy has a limit. Compose's `up` starts
-// such a container again, and Docker's deploy does not.
+// hasUsedUpAttempts reports whether a replica stays down because its restart policy has a limit, or it has none.
+// Compose's `up` starts such a container again, and Docker's deploy does not.
 func hasUsedUpAttempts(snap *store.Snapshot, s *cluster.Service) bool {
 	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	hasLimit := restart.MaxAttempts != nil && *restart.MaxAttempts > 0
+	hasLimit := (restart.MaxAttempts != nil && *restart.MaxAttempts > 0) || snap.StackOf(s).MayBeOneOff(&s.Spec)
 	if !hasLimit || !cluster.IsComposeMode(s.Spec.Labels) {
 		return false
 	}

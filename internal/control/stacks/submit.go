@@ -467,7 +467,7 @@ func (d draft) begin(
 	d.recordInputs(sub, stack, inputs)
 	d.inheritDataMark(sub, stack)
 	d.resumeImageUpdates(sub, stack)
-	stack.HandRestrictions = sub.handRestrictions
+	stack.HandRestrictions, stack.WithoutRestart = sub.handRestrictions, d.listWithoutRestart(sub, stack)
 
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack = cluster.RevisionRolling, "", "", false
@@ -488,6 +488,19 @@ func (d draft) begin(
 		return refusal("that is not the live revision of stack %s", stack.ID)
 	}
 	return err
+}
+
+// listWithoutRestart returns the [cluster.Stack.WithoutRestart] after a submission.
+func (d draft) listWithoutRestart(sub *submission, stack *cluster.Stack) (names []string) {
+	all := control.StackSpecs(d.snapshot(), sub.stack)
+	maps.Copy(all, sub.specs())
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		isWithout, isKnown := sub.IsWithoutRestart[name]
+		if isWithout || (!isKnown && slices.Contains(stack.WithoutRestart, name)) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // findInStack returns the service of that name, unless it is another stack's.

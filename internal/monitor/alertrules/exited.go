@@ -31,7 +31,7 @@ func serviceExited(w *World, s *service) Verdict {
 }
 
 func (w *World) looksLikeServer(s *cluster.Service) bool {
-	isReachable := len(cluster.PortsOf(&s.Spec)) > 0 || status.HasHealthCheck(&s.Service)
+	isReachable := len(cluster.PortsOf(&s.Spec)) > 0 || cluster.HasHealthCheck(&s.Spec)
 	if !isReachable || cluster.IsJob(&s.Spec) || !cluster.WaitsForPorts(s.Spec.Labels) {
 		return false
 	}

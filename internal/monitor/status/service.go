@@ -141,12 +141,6 @@ func RestartsAlways(s *swarm.Service) bool {
 	return !cluster.IsJob(&s.Spec) && (policy.Condition == "" || policy.Condition == swarm.RestartPolicyConditionAny)
 }
 
-// HasHealthCheck reports whether the spec has a health check. That of an image cannot be seen from here.
-func HasHealthCheck(s *swarm.Service) bool {
-	c := s.Spec.TaskTemplate.ContainerSpec
-	return c != nil && c.Healthcheck != nil && len(c.Healthcheck.Test) > 0 && c.Healthcheck.Test[0] != "NONE"
-}
-
 // passesAheadOfSchedule reports whether the tasks of a service with a health check owe their first pass to an early
 // probe, because the check's own first run would not come within the monitor period. Such a pass does not replace that
 // period.

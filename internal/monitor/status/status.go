@@ -158,7 +158,7 @@ func (s Service) judgeSlots(now time.Time) Verdict {
 	// A task with a health check is running only after the check has passed, so it needs no monitor period. It does
 	// need one if earlier tasks passed the check and then exited.
 	monitor := MonitorPeriod(&s.Service)
-	if HasHealthCheck(&s.Service) && !s.hasExits() && !passesAheadOfSchedule(&s.Service) {
+	if cluster.HasHealthCheck(&s.Spec) && !s.hasExits() && !passesAheadOfSchedule(&s.Service) {
 		monitor = 0
 	}
 

@@ -115,6 +115,17 @@ func (d *diagnosis) addForTask(t *cluster.Task, f cluster.Finding) {
 	d.findings = append(d.findings, f)
 }
 
+// isLeftDown reports whether a failed task has got no successor because its service has no restart policy.
+func (d *diagnosis) isLeftDown(t *cluster.Task) bool {
+	if t.WantsToRun() || !d.snap.StackOf(d.service).MayBeOneOff(&d.service.Spec) {
+		return false
+	}
+
+	isLater := func(other *cluster.Task) bool { return other.CreatedAt.After(t.CreatedAt) }
+	return t.Status.State == swarm.TaskStateFailed &&
+		!slices.ContainsFunc(slices.Collect(d.snap.TasksByService(d.service.ID)), isLater)
+}
+
 // explainTask returns how a task has ended, or why it does not run.
 func (d *diagnosis) explainTask(t *cluster.Task) cluster.Finding {
 	f := cluster.Finding{Kind: cluster.FindingWaiting, Message: DescribeTask(d.snap, t)}
@@ -126,6 +137,9 @@ func (d *diagnosis) explainTask(t *cluster.Task) cluster.Finding {
 		f.Message += "; " + adviseOnCleanExit(d.service)
 	case t.Ended():
 		f.Kind = cluster.FindingExit
+		if d.isLeftDown(t) {
+			f.Message += "; as in Compose, it is not restarted without 'restart: unless-stopped'"
+		}
 	case isOnDownNode(d.snap, t):
 		f.Kind = cluster.FindingNodeDown
 	case t.Status.State == swarm.TaskStatePending && t.Status.Err != "":

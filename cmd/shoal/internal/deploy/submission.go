@@ -92,7 +92,9 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 		})
 	}
 
+	sub.IsWithoutRestart = map[string]bool{}
 	for _, spec := range p.stack.Services {
+		sub.IsWithoutRestart[spec.Name] = p.stack.IsWithoutRestart(strings.TrimPrefix(spec.Name, p.stack.Name+"_"))
 		s, err := p.completeService(*cluster.CloneSpec(&spec), why)
 		if err != nil {
 			return sub, err

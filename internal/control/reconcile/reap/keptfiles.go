@@ -46,7 +46,7 @@ func (r *reaper) findFileKeepers(tasks []*cluster.Task, claim *cluster.Claim) []
 		return nil
 	}
 
-	keepers := []string{current.ID}
+	keepers := []string{current.ID, current.Files.SetAside}
 	if current.Files.From == "" || current.IsKnownToHaveRun() {
 		return keepers
 	}

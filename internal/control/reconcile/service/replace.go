@@ -408,10 +408,27 @@ func attemptLimit(t *cluster.Task) (limit uint64, isLimited bool) {
 	return limit, limit > 0
 }
 
+// hasFailedAsOneOff reports whether the slot's program has crashed, and may be an import that must not run twice. One
+// that has listened is a server, and so is one that this rule has restarted before or that has lasted until a sleep.
+func (b *planBuilder) hasFailedAsOneOff(s *slot) bool {
+	cur := s.current
+	hasCrashed := cur.Status.State == swarm.TaskStateFailed && cur.HasStarted() && !cur.WasStoppedAsUnhealthy()
+	if !hasCrashed || cur.Attempt > 0 || cur.Resumes || !b.snap.StackOf(b.svc).MayBeOneOff(&b.svc.Spec) {
+		return false
+	}
+
+	hasListened := func(t *cluster.Task) bool { return t.HasListener() || t.ListensOnlyOnLoopback() }
+	return !slices.ContainsFunc(s.tasks, hasListened)
+}
+
 // mayRestart reports whether the restart policy allows replacing the slot's terminated task.
 func (b *planBuilder) mayRestart(s *slot) bool {
 	cur := s.current
 	if restartCondition(cur) == swarm.RestartPolicyConditionOnFailure && cur.Status.State == swarm.TaskStateComplete {
+		return false
+	}
+
+	if b.hasFailedAsOneOff(s) {
 		return false
 	}
 

@@ -59,6 +59,8 @@ type adapter struct {
 	disabled map[string][]string     // profiles of each service that has no active profile
 	deps     map[string][]dependency // by dependent service
 
+	withoutRestart []string // the services that have got the default restart policy
+
 	// These settings bypass the loader.
 	extras map[string]*extras       // by service
 	pools  map[string][]pool        // by network

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -80,10 +81,16 @@ func (a *adapter) runOnce(name, waiter string) {
 	a.warn(msg, waiter, "depends_on", name)
 }
 
-// endAtSuccess gives a service without a restart policy Compose's default as far as a swarm can: one that exits with 0
-// is done.
+// IsWithoutRestart reports whether a service, given by its key in the files, has got Shoal's default restart policy.
+func (s *Stack) IsWithoutRestart(service string) bool {
+	return slices.Contains(s.adapter.withoutRestart, service)
+}
+
+// endAtSuccess gives a service without a restart policy Compose's default as far as a spec can: one that exits with 0
+// is done. The swarm decides about a crash; see cluster.Stack.MayBeOneOff.
 func (a *adapter) endAtSuccess(name string) {
 	if a.IsComposeMode && !a.hasRestartPolicy(name) {
 		a.setDeployDefault(name, "on-failure", "restart_policy", "condition")
+		a.withoutRestart = append(a.withoutRestart, name)
 	}
 }

@@ -261,7 +261,7 @@ func describeState(s *swarm.Service, t swarm.Task) string {
 		return status.DescribeExit(s, t)
 	case t.Status.State == swarm.TaskStateReady:
 		return "stopping an old task"
-	case t.Status.State == swarm.TaskStateStarting && status.HasHealthCheck(s):
+	case t.Status.State == swarm.TaskStateStarting && cluster.HasHealthCheck(&s.Spec):
 		return "has yet to pass its health check"
 	}
 	return cmp.Or(t.Status.Message, string(t.Status.State))
