@@ -49,13 +49,6 @@ var failedReleases = []failedRelease{{
 // confirmed rows, and after its fix the worker must have all their jobs.
 func TestFailedReleasesLoseNoWork(t *testing.T) {
 	site := startProjectSite(t, engineShoal, projectCase{jobsProject, nil, 1})
-
-	// Only a route tells Shoal that the port serves HTTP.
-	site.enableEdge(1)
-	const route = "    deploy: {labels: {shoal.http: 'http://jobs.example.test=8000'}}\n"
-	applyEdits(t, site.dir, fileEdit{"compose.yaml", "    ports:\n", route + "    ports:\n"})
-	site.repair()
-
 	for _, release := range failedReleases {
 		if !t.Run(release.name, func(t *testing.T) { site.forSubtest(t).failAndFix(release) }) {
 			return
@@ -76,7 +69,8 @@ func (s *projectSite) failAndFix(release failedRelease) {
 	s.waitFor(returnTime, "the site answers", s.checkPage)
 
 	load := stopLoad()
-	s.t.Logf("%s and %s requests have failed, and %d notes were confirmed", load.fresh, load.keptAlive, len(load.confirmed))
+	s.t.Logf("%s and %s requests have failed, and %d notes were confirmed",
+		load.fresh, load.keptAlive, len(load.confirmed))
 	if result.err == nil || result.timedOut || len(load.confirmed) == 0 {
 		s.t.Fatalf("got %v and %d notes, want a failed deploy under a writer", result.err, len(load.confirmed))
 	}
@@ -100,8 +94,8 @@ func (s *projectSite) checkJobs(ctx context.Context) error {
 	}
 
 	done := strings.Fields(list)
-	missing := slices.DeleteFunc(slices.Clone(s.confirmed), func(note string) bool { return slices.Contains(done, note) })
-	if len(missing) > 0 {
+	isDone := func(note string) bool { return slices.Contains(done, note) }
+	if missing := slices.DeleteFunc(slices.Clone(s.confirmed), isDone); len(missing) > 0 {
 		return fmt.Errorf("it lacks %s", missing)
 	}
 	return nil

@@ -200,6 +200,13 @@ var taskLabels = []LabelInfo{
 		Summary: "`update` deploys a newer image; `notify` only raises the alert `image-newer`",
 	},
 	{
+		Name:    "shoal.ready.http",
+		Values:  "Container ports, such as `80,8000`",
+		Default: "Those with `app_protocol: http`",
+		Summary: "Ports that a deploy [requests](../guides/failed-deploys.md#a-release-that-only-serves-errors) " +
+			"although they have no route",
+	},
+	{
 		Name:    "shoal.ready.path",
 		Values:  "A path, or `off`",
 		Default: "The route's path",

@@ -2,12 +2,15 @@ package cluster
 
 import (
 	"net/url"
+	"strconv"
 	"strings"
 )
 
 const (
 	// LabelReadyPath is the path that a deploy requests from a service's tasks instead of each route's own, or "off".
 	LabelReadyPath = "shoal.ready.path"
+	// LabelReadyHTTP lists container ports that serve plain HTTP, which a deploy requests even without a route.
+	LabelReadyHTTP = "shoal.ready.http"
 	// ReadyPathOff is the value of [LabelReadyPath] that turns the requests off.
 	ReadyPathOff = "off"
 
@@ -28,7 +31,7 @@ type RouteCheck struct {
 
 // RouteRequest is a GET request as the edge would pass it to a task.
 type RouteRequest struct {
-	// Address is the route's HOST[/PATH], by which it is recognized in another revision.
+	// Address is the route's HOST[/PATH], or :PORT without a route. By it, a request is recognized in another revision.
 	Address string
 	// Host is "" for the task's own address. Path is escaped, and may have a query.
 	Host string `json:",omitempty"`
@@ -53,6 +56,24 @@ type FailedBaseline struct {
 	Rollout uint64
 	// Indexes point into [Baseline.Requests].
 	Indexes []int
+}
+
+// ListHTTPPorts returns the ports of [LabelReadyHTTP].
+func ListHTTPPorts(serviceLabels map[string]string) (ports []uint16, _ error) {
+	value, ok := serviceLabels[LabelReadyHTTP]
+	if !ok {
+		return nil, nil
+	}
+
+	for word := range strings.SplitSeq(value, ",") {
+		port, err := strconv.ParseUint(strings.TrimSpace(word), 10, 16)
+		if err != nil || port == 0 || len(ports) == MaxCheckedRoutes {
+			return nil, invalidArgument("invalid value %q of label %s: must be up to %d container ports, "+
+				"such as 80,8000", value, LabelReadyHTTP, MaxCheckedRoutes)
+		}
+		ports = append(ports, uint16(port))
+	}
+	return ports, nil
 }
 
 func validateReadyPath(serviceLabels map[string]string) error {

@@ -64,6 +64,9 @@ func validateReadyLabels(s *swarm.ServiceSpec) error {
 		}
 	}
 
+	if _, err := ListHTTPPorts(s.Labels); err != nil {
+		return err
+	}
 	if err := validateReadyPath(s.Labels); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ package routecheck
 
 import (
 	"cmp"
+	"fmt"
 	"net/url"
 	"regexp"
 	"slices"
@@ -20,6 +21,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/edge/routes"
@@ -32,7 +34,7 @@ func Plan(snap *store.Snapshot, stack *cluster.Stack, r *cluster.Rollout) (check
 
 	// Even the page of a service that is awake could wake the others.
 	isAsleep := func(s *cluster.Service) bool { return intent.OfSleep(s).IsAboutSleep() }
-	if !r.IsStaged || len(r.Changes) == 0 || snap.Edge() == nil || slices.ContainsFunc(services, isAsleep) {
+	if !r.IsStaged || len(r.Changes) == 0 || slices.ContainsFunc(services, isAsleep) {
 		return nil
 	}
 
@@ -41,7 +43,12 @@ func Plan(snap *store.Snapshot, stack *cluster.Stack, r *cluster.Rollout) (check
 		if c := findChange(r, s.Spec.Name); c != nil {
 			next = c.Spec
 		}
-		if next == nil || !cluster.IsComposeMode(next.Labels) || cluster.IsJob(next) || !s.WantsEdge() {
+		if next == nil || !cluster.IsComposeMode(next.Labels) || cluster.IsJob(next) {
+			continue
+		}
+
+		after := listAll(snap, next, next.Labels)
+		if len(after) == 0 {
 			continue
 		}
 
@@ -52,10 +59,10 @@ func Plan(snap *store.Snapshot, stack *cluster.Stack, r *cluster.Rollout) (check
 		// If an unfinished revision has stopped the last old task, what that task has answered still counts.
 		before := cmp.Or(findCheck(stack, s.Spec.Name), check).After
 		if i >= 0 {
-			check.OldTask, before = tasks[i].ID, listRequests(snap, &s.Spec, next.Labels[cluster.LabelReadyPath])
+			check.OldTask, before = tasks[i].ID, listAll(snap, &s.Spec, next.Labels)
 		}
 
-		for _, request := range listRequests(snap, next, next.Labels[cluster.LabelReadyPath]) {
+		for _, request := range after {
 			if j := indexOf(before, request.Address); j >= 0 && len(check.After) < cluster.MaxCheckedRoutes {
 				check.Before, check.After = append(check.Before, before[j]), append(check.After, request)
 			}
@@ -67,13 +74,28 @@ func Plan(snap *store.Snapshot, stack *cluster.Stack, r *cluster.Rollout) (check
 	return checks
 }
 
-// listRequests returns a request for each address at which a service's own routes lead to its tasks. chosenPath is the
-// value of [cluster.LabelReadyPath].
-func listRequests(snap *store.Snapshot, spec *swarm.ServiceSpec, chosenPath string) (requests []cluster.RouteRequest) {
-	if chosenPath == cluster.ReadyPathOff {
+// listAll returns the requests for a spec's routes and HTTP ports. chosen has the labels of the new revision, which
+// also say what to ask of the old task.
+func listAll(snap *store.Snapshot, spec *swarm.ServiceSpec, chosen map[string]string) (all []cluster.RouteRequest) {
+	path := chosen[cluster.LabelReadyPath]
+	if path == cluster.ReadyPathOff {
 		return nil
 	}
+	if snap.Edge() != nil && labels.WantEdge(spec.Labels) {
+		all = listRequests(snap, spec, path)
+	}
 
+	ports, _ := cluster.ListHTTPPorts(chosen) // validated with the spec
+	for _, port := range ports {
+		request := cluster.RouteRequest{Address: fmt.Sprint(":", port), Path: cmp.Or(path, "/"), Port: port}
+		all = append(all, request)
+	}
+	return all
+}
+
+// listRequests returns a request for each address at which a service's own routes lead to its tasks. chosenPath is the
+// path of [cluster.LabelReadyPath], or "".
+func listRequests(snap *store.Snapshot, spec *swarm.ServiceSpec, chosenPath string) (requests []cluster.RouteRequest) {
 	for _, e := range routes.FromSpecs(snap, *spec) {
 		upstream := e.Route.Upstream
 		host, path, isFound := findAddress(e.Route.Rule)

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
 
 func TestListRequests(t *testing.T) {
@@ -20,7 +21,6 @@ func TestListRequests(t *testing.T) {
 		"plain HTTP":   {labels: map[string]string{"shoal.http": "http://a.test/api"}, want: "http a.test /api 80"},
 		"a wildcard":   {labels: map[string]string{"shoal.http": "http://*.a.test"}, want: "http www.a.test / 80"},
 		"another path": {labels: map[string]string{"shoal.http": "a.test"}, path: "/?a", want: "https a.test /?a 80"},
-		"off":          {labels: map[string]string{"shoal.http": "a.test"}, path: cluster.ReadyPathOff},
 		"both schemes": {
 			labels: map[string]string{
 				"shoal.http":    "http://a.test",
@@ -51,6 +51,30 @@ func TestListRequests(t *testing.T) {
 			got = append(got, fmt.Sprint(scheme, " ", r.Host, " ", r.Path, " ", r.Port))
 		}
 		if strings.Join(got, ", ") != c.want {
+			t.Errorf("%s: got the requests %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestAPortGetsARequestOnlyIfItIsSaidToServeHTTP(t *testing.T) {
+	snap := plantest.New(t).Store.Snapshot()
+	for name, c := range map[string]struct {
+		labels map[string]string
+		want   string
+	}{
+		"no label":     {},
+		"two ports":    {map[string]string{cluster.LabelReadyHTTP: "80, 81"}, "80/ 81/"},
+		"another path": {map[string]string{cluster.LabelReadyHTTP: "80", cluster.LabelReadyPath: "/a"}, "80/a"},
+		"off":          {map[string]string{cluster.LabelReadyHTTP: "80", cluster.LabelReadyPath: "off"}, ""},
+	} {
+		spec := &swarm.ServiceSpec{Name: "web", Labels: c.labels}
+		spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 5432}}}
+
+		var got []string
+		for _, r := range listAll(snap, spec, c.labels) {
+			got = append(got, fmt.Sprint(r.Port, r.Path))
+		}
+		if strings.Join(got, " ") != c.want {
 			t.Errorf("%s: got the requests %q, want %q", name, got, c.want)
 		}
 	}

@@ -152,7 +152,7 @@ var labelsWithoutRestriction = map[string]string{
 		schedule.concurrency schedule.deadline schedule.suspend autoscale.max autoscale.min autoscale.cpu
 		autoscale.memory autoscale.connections autoscale.up-window autoscale.down-window autoscale.up-step
 		autoscale.down-step autoscale.tolerance sleep-after`,
-	"how an update proceeds": `image.check image.action ready.path ready.port ready.timeout queue.timeout
+	"how an update proceeds": `image.check image.action ready.http ready.path ready.port ready.timeout queue.timeout
 		canary canary.share canary.promote
 		pre-start post-start pre-stop`,
 	"monitoring and Shoal's own notes": "logs.keep alert keeps takeover reading earlier-rules scrub",

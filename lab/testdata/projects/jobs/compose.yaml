@@ -4,7 +4,7 @@ services:
     command: python -m gunicorn -w 2 -b 0.0.0.0:8000 shop:application
     restart: unless-stopped
     ports:
-      - "8080:8000"
+      - {published: 8080, target: 8000, app_protocol: http}
     depends_on:
       migrate: {condition: service_completed_successfully}
       queue: {condition: service_started}

@@ -133,6 +133,7 @@ func (a *adapter) adapt() {
 		a.convertNetworkMode(name)
 		a.convertFixedAddresses(name)
 		a.convertNamespaces(name)
+		a.noteHTTPPorts(name)
 		a.convertPorts(name)
 		a.takeExtras(name)
 		a.checkKeys(name)

@@ -49,6 +49,30 @@ func comparePortKeys(a, b portKey) int {
 		cmp.Compare(a.target, b.target))
 }
 
+// noteHTTPPorts turns `app_protocol: http` into the label by which a deploy requests those ports, unless the files set
+// that label.
+func (a *adapter) noteHTTPPorts(name string) {
+	var ports []string
+	for s := range a.definitions(name) {
+		if !a.IsComposeMode || hasEntry(mappingAt(s, "deploy")["labels"], cluster.LabelReadyHTTP) {
+			return
+		}
+
+		for _, port := range mappings(s["ports"]) {
+			target := a.text(port["target"])
+			_, err := strconv.ParseUint(target, 10, 16) // a range is no single site
+			isHTTP := strings.EqualFold(a.text(port["app_protocol"]), "http")
+			if err == nil && isHTTP && !slices.Contains(ports, target) {
+				ports = append(ports, target)
+			}
+		}
+	}
+
+	if len(ports) > 0 {
+		a.setLabel(name, cluster.LabelReadyHTTP, strings.Join(ports[:min(len(ports), cluster.MaxCheckedRoutes)], ","))
+	}
+}
+
 // convertPorts moves the addresses of a service's ports into labels. The service's label has the addresses of all
 // ports, so that it serves daemons that know no other. Ports with fewer addresses get their own.
 func (a *adapter) convertPorts(name string) {
