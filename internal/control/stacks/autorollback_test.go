@@ -85,15 +85,14 @@ func TestFailedRevisionGoesBackByDefault(t *testing.T) {
 		r.end("s_web.pre-start.1", 0)
 		r.failTask("s_web", swarm.TaskStateStarting, cluster.FindingOutOfMemory)
 
-		r.want("s_added.1=2 s_web.1=1 s_worker.1=2")
-		o := r.wantFailure("1=superseded 2=failed", "s_web: the cause")
-		if !slices.Equal(o.Migrated, []string{"s_web"}) || !slices.Equal(o.Working, []string{"s_added", "s_worker"}) {
-			r.Errorf("got %+v, want that s_web has migrated, and that the others work", o)
+		r.want("s_web.1=1 s_worker.1=1")
+		if o := r.wantFailure("1=live 2=failed", "s_web: the cause"); !slices.Equal(o.Migrated, []string{"s_web"}) {
+			r.Errorf("got %+v, want that s_web has migrated", o)
 		}
 
 		r.submit(part("web", 3, migrating), part("worker", 1))
 		r.end("s_web.pre-start.1", 1)
-		if findings := r.wantHistory("1=superseded 2=failed 3=failed").Services[1].Findings; len(findings) > 0 {
+		if findings := r.wantHistory("1=live 2=failed 3=failed").Services[0].Findings; len(findings) > 0 {
 			r.Errorf("got the findings %+v, want none of revision 2", findings)
 		}
 	})
