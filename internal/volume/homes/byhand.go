@@ -12,8 +12,14 @@ import (
 // does not come back from another node.
 
 // FindNamedNode returns the only node that the constraints of the group's services leave, or nil. If a person has also
-// filled the volumes there, the tasks are meant to use those.
+// filled the volumes there, the tasks use those, as in Swarm. In the mode "compose" a constraint moves the data, so
+// only `volume adopt` says that such files are meant to replace it.
 func (g *Group) FindNamedNode() *cluster.Node {
+	isComposeMode := func(svc *cluster.Service) bool { return cluster.IsComposeMode(svc.Spec.Labels) }
+	if slices.ContainsFunc(g.services, isComposeMode) {
+		return nil
+	}
+
 	hasConstraints := slices.ContainsFunc(g.services, func(svc *cluster.Service) bool {
 		p := svc.Spec.TaskTemplate.Placement
 		return p != nil && len(p.Constraints) > 0

@@ -47,6 +47,12 @@ func TestNoOtherMoveUsesOrReplacesSuchFiles(t *testing.T) {
 		"request":   func(f fixture) { f.request(cluster.SourceHome, "b") },
 		"drain":     func(f fixture) { f.setAvailability("a", swarm.NodeAvailabilityDrain) },
 		"two nodes": func(f fixture) { f.update("db", constraint("node.id!=a")) },
+		"the mode compose": func(f fixture) {
+			f.update("db", func(s *cluster.Service) {
+				constraint("node.id==b")(s)
+				s.Spec.Labels = map[string]string{cluster.LabelReading: "compose"}
+			})
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newDatabase(t)
