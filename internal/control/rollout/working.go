@@ -33,15 +33,18 @@ func (v *View) AwaitsOtherServices(t *Trouble) bool {
 	isUnproven := func(c *cluster.ServiceChange) bool {
 		return c.Before != nil && !v.hasFinished(c) && !v.hasPassed(c.MovedAt.Add(patience))
 	}
-	return v.Activity() == ChangingServices && slices.ContainsFunc(v.listMayStay(t), isUnproven)
+	sound, reasons := v.listMayStay(t)
+	return v.Activity() == ChangingServices && len(reasons) > 0 && slices.ContainsFunc(sound, isUnproven)
 }
 
 // listWorking names the services that keep their new version although t takes the revision back.
 func (v *View) listWorking(t *Trouble) (names []string) {
-	working := slices.DeleteFunc(v.listMayStay(t), func(c *cluster.ServiceChange) bool { return !v.hasServed(c) })
+	sound, reasons := v.listMayStay(t)
+	working := slices.DeleteFunc(sound, func(c *cluster.ServiceChange) bool { return !v.hasServed(c) })
 
-	// New services stay only for the sake of an older one, or by the rule about data.
-	if !slices.ContainsFunc(working, func(c *cluster.ServiceChange) bool { return c.Before != nil }) {
+	// New services stay only together with an older one, or by the rule about data.
+	isOlder := func(c *cluster.ServiceChange) bool { return c.Before != nil }
+	if !slices.ContainsFunc(reasons, v.hasServed) || !slices.ContainsFunc(working, isOlder) {
 		return nil
 	}
 
@@ -51,23 +54,39 @@ func (v *View) listWorking(t *Trouble) (names []string) {
 	return names
 }
 
-// listMayStay returns the changed services that have not failed, if the data has moved on.
-func (v *View) listMayStay(t *Trouble) []*cluster.ServiceChange {
-	if !t.GoesBack || v.hasBrokenRunningRoute() {
-		return nil
+// listMayStay returns the changed services that have not failed. reasons holds those of them that must not go back if
+// they work: a service on other data and, after a migration, a server with new code. The rest then stay with them,
+// because a revision's services are known to work only together.
+func (v *View) listMayStay(t *Trouble) (sound, reasons []*cluster.ServiceChange) {
+	if !t.GoesBack {
+		return nil, nil
 	}
 
-	failed := v.changes[t.Service]
-	sound := slices.DeleteFunc(slices.Clone(v.rollout.Changes), func(c *cluster.ServiceChange) bool {
-		return c == failed || !v.isSound(c) || hasOneCopyOfCode(c, failed)
-	})
+	failed, hasMigrated := v.changes[t.Service], len(v.ListMigrated()) > 0 && !v.hasBrokenRunningRoute()
+	for _, c := range v.rollout.Changes {
+		if c == failed || !v.isSound(c) || hasOneCopyOfCode(c, failed) {
+			continue
+		}
 
-	// If the failed service is unchanged, other mounts may be the very cause, and unlike a migration they can go back.
-	hasOtherData := func(c *cluster.ServiceChange) bool { return dataverdict.HasOtherData(c.Before, c.Spec) }
-	if len(v.ListMigrated()) > 0 || (failed != nil && slices.ContainsFunc(sound, hasOtherData)) {
-		return sound
+		// An unchanged service fails if the database that it depends on has got an empty volume.
+		hasOtherData, broken := dataverdict.HasOtherData(c.Before, c.Spec), v.services[t.Service]
+		if hasOtherData && failed == nil && broken != nil && broken.DependsOn(c.Name) {
+			continue
+		}
+
+		sound = append(sound, c)
+		if hasOtherData || (hasMigrated && v.isServerWithNewCode(c)) {
+			reasons = append(reasons, c)
+		}
 	}
-	return nil
+	return sound, reasons
+}
+
+// isServerWithNewCode reports whether a change brings other code to a service of which some task has listened.
+func (v *View) isServerWithNewCode(c *cluster.ServiceChange) bool {
+	tasks := slices.Collect(v.snap.TasksByService(c.ID))
+	return c.Before != nil && slices.ContainsFunc(tasks, (*cluster.Task).HasListener) &&
+		v.stack.CompareProgramOf(c.ID, &c.Before.TaskTemplate, &c.Spec.TaskTemplate) == cluster.NewCode
 }
 
 // isSound reports whether a change has given a server or worker its new spec, and nothing speaks against that.

@@ -180,6 +180,7 @@ func TestAdviceOffersTheCodeAloneIfAnotherServiceMayHaveWritten(t *testing.T) {
 func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
 	const stays = "Revision 4 could not be rolled back completely. " +
 		"web stays at revision 4, because that version works, and the data has moved on. "
+	const back = "If these versions do not work together, return to revision 3: shoal stack rollback shop"
 	const migrated = "The data stays migrated: no rollback undoes the migration of web. "
 
 	for name, c := range map[string]struct {
@@ -187,12 +188,11 @@ func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
 		isDown   bool
 		want     string
 	}{
-		"all is up": {[]string{"web"}, false, stays + migrated + adviceToFix},
+		"all is up": {[]string{"web"}, false, stays + migrated + back + " " + adviceToFix},
 		"the old worker fails on the migrated data": {[]string{"web"}, true, stays + migrated +
 			"worker is down. To take the code and the data back, without the writes since the deploy: " +
 			"shoal stack rollback --with-data --to 3 shop " + adviceToFix},
-		"it fails beside another volume": {nil, true, stays +
-			"worker is down. To return to revision 3 anyway: shoal stack rollback shop"},
+		"it fails beside another volume": {nil, true, stays + "worker is down. " + back},
 	} {
 		r := Snapshot{stack: "shop"}
 		r.outcome = cluster.Outcome{Number: 4, State: cluster.RevisionFailed, Service: "worker", WentBack: true}

@@ -52,10 +52,9 @@ func (f failure) chooseWayOut() wayOut {
 	switch {
 	case o.State == cluster.RevisionFailed && o.Restore.IsDone: // a plain rollback would start other code on that data
 		way.purpose, way.restore = "To undo this restore", &shoalapi.StackRestore{Undo: true}
-	case onlyWorkingStay && len(f.down) == 0: // any rollback would take the site away from its visitors' writes
-		return wayOut{}
-	case onlyWorkingStay && target > 0 && (len(o.Migrated) == 0 || restore == nil):
-		way.purpose = fmt.Sprintf("To return to revision %d anyway", target)
+	case onlyWorkingStay && target > 0 && (len(f.down) == 0 || len(o.Migrated) == 0 || restore == nil):
+		way.purpose = fmt.Sprintf("If these versions do not work together, return to revision %d", target)
+		way.isOptional = len(f.down) == 0
 	case len(o.Working) > 0 && restore != nil && len(o.HostFolders) == 0:
 		way.purpose, way.restore, way.isOptional = withData+", without the writes since the deploy", restore, true
 	case hasStayed && restore != nil && len(o.HostFolders) == 0:
