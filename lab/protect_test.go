@@ -56,15 +56,18 @@ secrets: {key: {file: %s}}
 		t.Log("Docker's client is not installed")
 		return
 	}
-	for _, args := range [][]string{
-		{"stack", "rm", "shop"},
-		{"stack", "deploy", "-c", file("shop", "other", key), "shop"},
-		{"stack", "deploy", "-c", file("shop", "data", tl.writeTempFile("two")), "shop"},
+	for _, c := range []struct {
+		args []string
+		want string
+	}{
+		{[]string{"stack", "rm", "shop"}, "protected"},
+		{[]string{"stack", "deploy", "-c", file("shop", "other", key), "shop"}, "protected"},
+		{[]string{"stack", "deploy", "-c", file("shop", "data", tl.writeTempFile("two")), "shop"}, "secret rotate"},
 	} {
-		cmd := exec.CommandContext(t.Context(), docker, args...)
+		cmd := exec.CommandContext(t.Context(), docker, c.args...)
 		cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+tl.Host(1).Socket, "DOCKER_CONFIG="+t.TempDir())
-		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), "protected") {
-			t.Errorf("docker %s: got %v, want a refusal:\n%s", args, err, out)
+		if out, err := cmd.CombinedOutput(); err == nil || !strings.Contains(string(out), c.want) {
+			t.Errorf("docker %s: got %v, want a refusal with %q:\n%s", c.args, err, c.want, out)
 		}
 	}
 	tl.shoal(1, "stack", "diff", "shop")
