@@ -21,7 +21,7 @@ import (
 
 // newRoutedFixture returns a fixture and an unsaved task "a", whose service deploys safely, has a route to port 3000
 // and publishes port 22.
-func newRoutedFixture(t *testing.T, sockets string) (*fixture, *cluster.Task) {
+func newRoutedFixture(t *testing.T, listeners string) (*fixture, *cluster.Task) {
 	svc := &cluster.Service{}
 	svc.ID, svc.Spec.Name = "svc", "shop_web"
 	svc.Spec.TaskTemplate = newTask("a", 3).Spec
@@ -33,7 +33,7 @@ func newRoutedFixture(t *testing.T, sockets string) (*fixture, *cluster.Task) {
 	}
 
 	f := newFixture(t)
-	f.sockets.Store(sockets)
+	f.sockets.Store(listeners)
 	f.update(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Edge{ID: cluster.SingletonID, Enabled: true}))
 		tx.Write(store.Create(svc))

@@ -196,16 +196,16 @@ func errOnlyLabels() error { return invalidArgument("only updates to Labels are 
 // As in Docker, a different payload is rejected, with one exception: redeploying the secret's own stack creates a new
 // version, unless a rotation has replaced that payload. The deploy then updates the services itself.
 func (c *Control) UpdateSecret(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
-	return c.updateSecret(ctx, ref, version, spec, false)
+	return c.changeSecret(ctx, ref, version, spec, false)
 }
 
 // UpdateSecretAsDocker is [Control.UpdateSecret] for a client that shows no plan. Its users rely on Docker's refusal to
 // keep a database's password, so the exception holds only while no service with data uses the secret.
 func (c *Control) UpdateSecretAsDocker(ctx context.Context, ref string, version uint64, spec swarm.SecretSpec) error {
-	return c.updateSecret(ctx, ref, version, spec, true)
+	return c.changeSecret(ctx, ref, version, spec, true)
 }
 
-func (c *Control) updateSecret(
+func (c *Control) changeSecret(
 	ctx context.Context,
 	ref string,
 	version uint64,
