@@ -11,13 +11,14 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/test/freeport"
 )
 
 func TestOnlyThePolicySetsTheEgressOfABuild(t *testing.T) {
 	w := &plantedSwarm{t: t, node: startPlantedDaemon(t)}
 	w.gate = w.node.newGate()
 
-	addr := freeAddress(t)
+	addr := freeport.Address(t)
 	w.mustCall("/swarm/init", swarm.InitRequest{ListenAddr: addr, AdvertiseAddr: addr})
 	w.mustCall(shoalapi.PathPolicies, cluster.PolicySpec{Stacks: "shop", Egress: "none"})
 
@@ -37,7 +38,7 @@ func TestAWorkerBuildsAPreviewAsForAnOperator(t *testing.T) {
 	w := &plantedSwarm{t: t, node: startPlantedDaemon(t)}
 	w.gate = w.node.newGate()
 
-	addr := freeAddress(t)
+	addr := freeport.Address(t)
 	w.mustCall("/swarm/init", swarm.InitRequest{ListenAddr: addr, AdvertiseAddr: addr})
 	w.mustCall(shoalapi.PathPreviewRules.For("shop"), cluster.PreviewSpec{Domain: "p.test", Max: 1, TTL: time.Hour})
 	w.mustCall(shoalapi.PathPreviews, shoalapi.PreviewRequest{Parent: "shop", Name: "a"})

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"reflect"
@@ -30,6 +29,7 @@ import (
 	"shoal.dev/shoal/internal/lib/usage"
 	networkfake "shoal.dev/shoal/internal/network/fake"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/test/freeport"
 )
 
 // The owners of planted values. A value reads planted-OWNER-PATH, so a response tells which field it has shown.
@@ -198,7 +198,7 @@ func newPlantedSwarm(t *testing.T) *plantedSwarm {
 	w := &plantedSwarm{t: t, node: startPlantedDaemon(t), now: time.Now()}
 	w.gate = w.node.newGate()
 
-	addr := freeAddress(t)
+	addr := freeport.Address(t)
 	w.mustCall("/swarm/init", swarm.InitRequest{ListenAddr: addr, AdvertiseAddr: addr})
 	w.mustCall("/shoal/v1/swarm/finish-upgrade", nil)
 	w.mustCall("/networks/create", network.CreateRequest{Name: planted(noStack, "bridge")})
@@ -386,13 +386,4 @@ func (w *plantedSwarm) mustCall(path string, body any) {
 	if got.Code >= http.StatusMultipleChoices {
 		w.t.Fatalf("%s: %d %s", path, got.Code, got.Body)
 	}
-}
-
-func freeAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }

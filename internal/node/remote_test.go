@@ -27,6 +27,7 @@ import (
 	"shoal.dev/shoal/internal/link"
 	networkfake "shoal.dev/shoal/internal/network/fake"
 	"shoal.dev/shoal/internal/node/config"
+	"shoal.dev/shoal/test/freeport"
 )
 
 // fakeEngine and fakeKernel add the methods that [Engine] and [Kernel] need to the shared fakes.
@@ -104,13 +105,7 @@ func newTestDaemon(t *testing.T) *testDaemon { return newTestDaemonIn(t, t.TempD
 // newTestDaemonIn starts a daemon on the data in root. probe may be nil.
 func newTestDaemonIn(t *testing.T, root string, probe consensus.Probe) *testDaemon {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	d := &testDaemon{t: t, addr: l.Addr().String(), eng: fakeEngine{fake.New(), make(chan struct{}, 16)}}
-	l.Close()
+	d := &testDaemon{t: t, addr: freeport.Address(t), eng: fakeEngine{fake.New(), make(chan struct{}, 16)}}
 	d.eng.AnyImage = true
 	kernel := &networkfake.Network{}
 	d.eng.Sandboxes = kernel

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/link"
+	"shoal.dev/shoal/test/freeport"
 )
 
 func TestADemotedOrRemovedManagerIsOut(t *testing.T) {
@@ -21,7 +22,7 @@ func TestADemotedOrRemovedManagerIsOut(t *testing.T) {
 	go func() { _ = m.enforceAccess(t.Context()) }()
 
 	ca, _ := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID)
-	other := startManager(t, newConfig(t, ca, "m2", freeAddr(t, "127.0.0.1")))
+	other := startManager(t, newConfig(t, ca, "m2", freeport.Address(t)))
 	dialRaft := func() (net.Conn, error) {
 		return other.server.RaftLayer().Dial(raft.ServerAddress(m.LocalAddr()), time.Minute)
 	}

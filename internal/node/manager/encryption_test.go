@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/test/freeport"
 )
 
 // switchScene is what the nodes of a test do when they are asked about a step.
@@ -142,7 +143,7 @@ func TestNewEncryptedSwarmHasNoPlainNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	m := startManager(t, newConfig(t, ca, "m1", freeAddr(t, "127.0.0.1")))
+	m := startManager(t, newConfig(t, ca, "m1", freeport.Address(t)))
 	seed := SwarmSeed{Authority: ca, IngressSubnet: netip.MustParsePrefix("10.255.0.0/16")}
 	control.DecideEncryption(&seed.Request.Spec, true)
 	if err := m.Bootstrap(t.Context(), seed); err != nil {

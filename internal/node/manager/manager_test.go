@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
-	"net"
 	"net/netip"
 	"strings"
 	"sync"
@@ -18,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/test/freeport"
 )
 
 // testManager is a manager that runs only its port and Raft, so that tests drive everything else.
@@ -85,7 +85,7 @@ func newTestSwarmAt(t *testing.T, listen string) *testManager {
 
 	cfg := newConfig(t, ca, "m1", listen)
 	if strings.HasSuffix(listen, ":0") {
-		cfg.AdvertiseAddr = freeAddr(t, "127.0.0.1")
+		cfg.AdvertiseAddr = freeport.Address(t)
 	}
 
 	m := startManager(t, cfg)
@@ -161,10 +161,10 @@ func waitUntil(t *testing.T, what string, cond func() bool) {
 // newThreeManagers creates a swarm of three managers. The first is the leader.
 func newThreeManagers(t *testing.T) []*testManager {
 	t.Helper()
-	all := []*testManager{newTestSwarmAt(t, freeAddr(t, "127.0.0.1"))}
+	all := []*testManager{newTestSwarmAt(t, freeport.Address(t))}
 	ca, _ := store.Get[*cluster.Authority](all[0].store.Snapshot(), cluster.SingletonID)
 	for _, id := range []string{"m2", "m3"} {
-		addr := freeAddr(t, "127.0.0.1")
+		addr := freeport.Address(t)
 		m := startManager(t, newConfig(t, ca, id, addr))
 		if err := all[0].raft.AddVoter(t.Context(), id, addr); err != nil {
 			t.Fatal(err)
@@ -175,15 +175,4 @@ func newThreeManagers(t *testing.T) []*testManager {
 	}
 
 	return all
-}
-
-// freeAddr returns an address on host with an unused port.
-func freeAddr(t *testing.T, host string) string {
-	t.Helper()
-	l, err := net.Listen("tcp", host+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }

@@ -15,13 +15,14 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/test/freeport"
 )
 
 // A follower and then the leader restart at new addresses and announce them through any manager. Wrong addresses are
 // rejected.
 func TestAManagerThatMovedIsFound(t *testing.T) {
 	m1 := newTestSwarm(t)
-	addr := map[string]string{"m2": freeAddr(t, "127.0.0.1"), "m3": freeAddr(t, "127.0.0.1")}
+	addr := map[string]string{"m2": freeport.Address(t), "m3": freeport.Address(t)}
 	ca, _ := store.Get[*cluster.Authority](m1.store.Snapshot(), cluster.SingletonID)
 	all := map[string]*testManager{"m1": m1}
 	move := func(id string) {
@@ -29,7 +30,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 		old := all[id]
 		old.stop()
 		cfg := old.cfg
-		cfg.AdvertiseAddr = freeAddr(t, "127.0.0.1")
+		cfg.AdvertiseAddr = freeport.Address(t)
 		cfg.ListenAddr = cfg.AdvertiseAddr
 		now := startManager(t, cfg)
 		all[id] = now
@@ -73,7 +74,7 @@ func TestAManagerThatMovedIsFound(t *testing.T) {
 	}
 
 	for name, bad := range map[string]addressRequest{
-		"nobody is there":     {"m2", freeAddr(t, "127.0.0.1")},
+		"nobody is there":     {"m2", freeport.Address(t)},
 		"another is there":    {"m2", addr["m3"]},
 		"no address":          {"m2", "host.example:2377"},
 		"an address, no port": {"m2", "127.0.0.1"},

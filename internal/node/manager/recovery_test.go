@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/node/rpc"
+	"shoal.dev/shoal/test/freeport"
 )
 
 // Two of three managers are lost and the third runs --force-new-cluster. The two return together and form a quorum of
@@ -75,7 +76,7 @@ func TestForceNewClusterNeedsLostQuorum(t *testing.T) {
 		t.Errorf("a swarm of one manager: %v", err)
 	}
 
-	addr := freeAddr(t, "127.0.0.1")
+	addr := freeport.Address(t)
 	ca, _ := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID)
 	other := startManager(t, newConfig(t, ca, "m2", addr))
 	if err := m.raft.AddVoter(t.Context(), "m2", addr); err != nil {
