@@ -180,7 +180,7 @@ func TestAdviceOffersTheCodeAloneIfAnotherServiceMayHaveWritten(t *testing.T) {
 func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
 	const stays = "Revision 4 could not be rolled back completely. " +
 		"web stays at revision 4, because that version works, and the data has moved on. "
-	const back = "If these versions do not work together, return to revision 3: shoal stack rollback shop"
+	const back = "To return to revision 3 anyway: shoal stack rollback shop"
 	const migrated = "The data stays migrated: no rollback undoes the migration of web. "
 
 	for name, c := range map[string]struct {
@@ -188,7 +188,7 @@ func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
 		isDown   bool
 		want     string
 	}{
-		"all is up": {[]string{"web"}, false, stays + migrated + back + " " + adviceToFix},
+		"all is up": {[]string{"web"}, false, stays + migrated + adviceToFix},
 		"the old worker fails on the migrated data": {[]string{"web"}, true, stays + migrated +
 			"worker is down. To take the code and the data back, without the writes since the deploy: " +
 			"shoal stack rollback --with-data --to 3 shop " + adviceToFix},

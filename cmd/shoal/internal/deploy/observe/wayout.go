@@ -52,9 +52,10 @@ func (f failure) chooseWayOut() wayOut {
 	switch {
 	case o.State == cluster.RevisionFailed && o.Restore.IsDone: // a plain rollback would start other code on that data
 		way.purpose, way.restore = "To undo this restore", &shoalapi.StackRestore{Undo: true}
-	case onlyWorkingStay && target > 0 && (len(f.down) == 0 || len(o.Migrated) == 0 || restore == nil):
-		way.purpose = fmt.Sprintf("If these versions do not work together, return to revision %d", target)
-		way.isOptional = len(f.down) == 0
+	case onlyWorkingStay && len(f.down) == 0: // what works may have upgraded its files, and has got new writes
+		return wayOut{}
+	case onlyWorkingStay && target > 0 && (len(o.Migrated) == 0 || restore == nil):
+		way.purpose = fmt.Sprintf("To return to revision %d anyway", target)
 	case len(o.Working) > 0 && restore != nil && len(o.HostFolders) == 0:
 		way.purpose, way.restore, way.isOptional = withData+", without the writes since the deploy", restore, true
 	case hasStayed && restore != nil && len(o.HostFolders) == 0:
