@@ -19,6 +19,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/link/pki"
+	"shoal.dev/shoal/test/freeport"
 )
 
 func TestRequestsPassBothWaysAndNameThePeer(t *testing.T) {
@@ -152,9 +153,7 @@ func TestAnAddressThatDoesNotAnswerIsNamedWithTheTime(t *testing.T) {
 
 	s := newSwarm(t, "sw1")
 	tok, _ := pki.ParseToken(pki.NewToken(s.ca.Cert))
-	free, _ := net.Listen("tcp", "127.0.0.1:0")
-	closed := free.Addr().String()
-	free.Close()
+	closed := freeport.Address(t)
 	for _, addr := range []string{l.Addr().String(), closed} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		_, err1 := Dial(ctx, addr, DialConfig{Identity: s.worker("w1"), Log: discardLog})

@@ -20,12 +20,12 @@ const (
 var tried atomic.Int64
 
 // Address returns a TCP address on 127.0.0.1 that no other caller gets until the test ends, also in another process.
+// It holds the UDP port of that number meanwhile, so the address does not suit a server of HTTP/3.
 func Address(t testing.TB) string {
 	t.Helper()
 	for range portCount {
 		address := fmt.Sprint("127.0.0.1:", firstPort+(int64(os.Getpid())*100+tried.Add(1))%portCount)
 
-		// The UDP port of the same number is the reservation.
 		reservation, err := net.ListenPacket("udp", address)
 		if err != nil {
 			continue
