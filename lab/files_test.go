@@ -42,8 +42,7 @@ func TestFilesBesideComposeFile(t *testing.T) {
 	p.deploy()
 	p.wantReplaced(before)
 
-	// The folder of a volume appears, a copy's goes, and one file changes.
-	p.write("data/PG_VERSION", "local")
+	// A lasting folder goes, and one file changes.
 	p.check(os.RemoveAll(filepath.Join(p.dir, "init")))
 	p.write("html/index.html", "two")
 	p.deploy()
@@ -61,12 +60,14 @@ func TestFilesBesideComposeFile(t *testing.T) {
 	p.shoal(1, "stack", "rollback", "s")
 	p.waitForPage("/", "one")
 
-	// New tasks start from the copy again.
 	p.shoal(1, "service", "update", "--quiet", "--force", "s_app")
 	p.checkCopies()
 
-	// The volume outlasts the stack, although its folder has files on the client.
+	// The database outlasts the stack, and this computer's does not replace it.
 	p.shoal(1, "stack", "rm", "--detach=false", "s")
+	p.write("data/PG_VERSION", "local")
+	p.wantRefusal(1, []string{"./data/PG_VERSION was made by a container"}, p.withFile("deploy", "-p", "s")...)
+	p.shoal(1, p.withFile("files ignore", "-p", "s", filepath.Join(p.dir, "data"))...)
 	p.deploy()
 	p.wantQueryResult("-cselect count(*) from t", "1")
 }
@@ -142,7 +143,7 @@ func (p filesProject) write(name, text string) {
 }
 
 func (p filesProject) deploy() {
-	p.t.Log(p.shoal(1, "deploy", "-p", "s", "-f", filepath.Join(p.dir, "compose.yaml")))
+	p.t.Log(p.shoal(1, p.withFile("deploy", "-p", "s", "--skip-untracked")...))
 }
 
 // listTasks returns the sorted IDs of each service's running tasks.
@@ -197,7 +198,7 @@ func (p filesProject) wantQueryResult(option, want string) {
 // checkCopies looks at the mounts of a new task on each node, and writes to them.
 func (p filesProject) checkCopies() {
 	p.t.Helper()
-	const script = `exec 2>&1; stat -c '%n %a %u:%g' /home /home/*; /conf/run; touch /home/new /conf/new; true`
+	const script = `exec 2>&1; stat -c '%n %a %u:%g' /home /home/*; /conf/run; touch /home/.new /conf/new; true`
 	want := "/home 755 7:8\n/home/run 755 7:8\n/home/\xff 644 7:8\nruns\ntouch: /conf/new: Read-only file system"
 
 	for n := 1; n <= 3; n++ {

@@ -120,11 +120,17 @@ func (tl *testLab) replaceDaemon(n int, daemon string) error {
 // it stays Ready through a quick restart.
 func (tl *testLab) waitVersionReported(n int) {
 	tl.t.Helper()
+	tl.waitVersionReportedTo(n, n)
+}
+
+// waitVersionReportedTo asks the manager via, since a worker cannot inspect itself.
+func (tl *testLab) waitVersionReportedTo(via, n int) {
+	tl.t.Helper()
 	want := tl.shoal(n, "info", "--format", "{{.ServerVersion}}") + " ready"
 
 	tl.waitFor(30*time.Second, fmt.Sprintf("node%d has reported its version", n), func(context.Context) error {
 		const format = "{{.Description.Engine.EngineVersion}} {{.Status.State}}"
-		got, err := tl.tryShoal(n, "node", "inspect", "--format", format, tl.Host(n).Name)
+		got, err := tl.tryShoal(via, "node", "inspect", "--format", format, tl.Host(n).Name)
 		if err == nil && got != want {
 			err = fmt.Errorf("got %q, want %q", got, want)
 		}

@@ -46,7 +46,7 @@ const (
 		stack following, policy ls, policy inspect, ports, status, compose ps, compose logs, compose config,
 		stack config, stack diff, stack history, stack logs, stack ls, stack plan, stack ps, stack services,
 		cloud ls, cloud key ls, registry ls, edge cert ls, token ls, console ca, compose pull,
-		compose top, compose port, compose images, compose version`
+		compose top, compose port, compose images, compose version, files status`
 	// These change one host, or the client's own files.
 	oneHostCommands = `builder *, checkpoint *, container *, context *, image *, manifest *, plugin *,
 		compose exec, compose run, compose build, compose cp,
@@ -54,6 +54,8 @@ const (
 		pause, port, pull, push, rename, restart, rm, rmi, run, save, start, stop, tag, unpause, update, wait,
 		network connect, network disconnect, volume create, volume prune, volume rm, system dial-stdio, setup,
 		uninstall, swarm unlock, stack follow-child, debug, port-forward`
+	// These copy files between the client and one node's volume, as `cp` does. `files status` lists them beforehand.
+	copyingCommands = `files pull, files push`
 	// These only list what they would do, until they get the fingerprint of that list.
 	listingCommands = `env accept`
 	// These need machines, so the lab tries their dry runs.
@@ -101,7 +103,7 @@ func TestEveryCommandThatChangesTheSwarmTakesDryRun(t *testing.T) {
 		hasFlag := cmd.Flags().Lookup("dry-run") != nil
 		isTried := regexp.MustCompile(`(?m)^dry ` + path + `( |$)`).Match(script)
 		switch {
-		case !hasFlag && !listHas(readOnlyCommands+","+oneHostCommands+","+listingCommands, path):
+		case !hasFlag && !listHas(readOnlyCommands+","+oneHostCommands+","+copyingCommands+","+listingCommands, path):
 			t.Errorf("%q has no --dry-run: add it to changingCommands in package dryrun, or to a list of this test", path)
 		case hasFlag && !isTried && !listHas(machineCommands+","+sleepCommands, path):
 			t.Errorf("%q has --dry-run, but no line in %s", path, scriptPath)

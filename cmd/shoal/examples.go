@@ -124,6 +124,11 @@ var exampleArgs = map[string][]string{
 	"env rm":     {"LOG_LEVEL", "--all -p shop"},
 	"env set":    {"SITE=shop.example.org", "--generate DB_PASSWORD"},
 
+	"files ignore": {"data/settings.json", "--undo data/settings.json"},
+	"files pull":   {"", "data/uploads", "--replaced"},
+	"files push":   {"data/settings.json"},
+	"files status": {"", "data"},
+
 	"secret rotate":   {"shop_password password.txt"},
 	"secret versions": {"shop_password"},
 

@@ -29,6 +29,7 @@ var guides = []struct{ page, commands string }{
 	{"edge", "edge, stack maintenance"},
 	{"environment", "env"},
 	{"failover", "dns"},
+	{"files", "files"},
 	{"git", "stack follow, stack following, stack sync, stack unfollow"},
 	{"logs-and-metrics", "compose logs, service logs, stack logs, top"},
 	{"machines", "up, setup, node retire, node reboot"},

@@ -33,6 +33,7 @@ var unwalkedCommands = map[string]string{
 		image tag, import, load, pull, push, tag, manifest push, network connect, network disconnect`,
 	"it needs a real program in the container": `container exec, container cp, container pause, container unpause,
 		container logs, compose exec, compose cp, compose run, exec, cp, pause, unpause, logs, debug, port-forward`,
+	"it needs the files of a real volume, so the lab runs it": `files ignore, files pull, files push`,
 	"it needs real machines, so the lab runs it": `up, upgrade, takeover, setup, uninstall, cloud create,
 		cloud key add, cloud key rm,
 		cloud replace, cloud rm, cloud scale, swarm import, swarm restore, swarm finish-upgrade, backup prune,

@@ -68,6 +68,8 @@ type Engine interface {
 	Stop(ctx context.Context, name string, o engine.StopOptions) error
 	Kill(ctx context.Context, name, signal string) error
 	MoveFiles(ctx context.Context, from, to string, o engine.MoveOptions) error
+	HasOwnFiles(ctx context.Context, name string, readyAt time.Time) (bool, error)
+	UpdateFolder(ctx context.Context, name string, u engine.FolderUpdate) (warnings []string, err error)
 	Purge(ctx context.Context, name string, force bool) error
 	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan engine.WaitResult, error)
 	Measure(ctx context.Context, name string) (usage.Counters, error)

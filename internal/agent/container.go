@@ -62,7 +62,6 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 	}
 
 	host.PortBindings = bindings
-	owned, fills := listFolders(t)
 	spec := engine.Spec{
 		Name: taskName(t),
 		Config: &container.Config{
@@ -85,8 +84,7 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 		HostConfig: host,
 		Ingress:    t.MeshAddr(),
 		Egress:     egress,
-		Owned:      owned,
-		Fills:      fills,
+		Owned:      listOwnedCopies(t),
 
 		SharesBridge: egress == nil && cluster.UsesNetwork(&t.Spec, cluster.BridgeNetwork),
 	}

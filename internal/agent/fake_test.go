@@ -28,6 +28,8 @@ var (
 
 // fakeEngine keeps containers in memory and lets tests inject faults.
 type fakeEngine struct {
+	hasOwnFiles bool // of every container
+
 	engine.Execs   // nil; see hookEngine
 	engine.Volumes // nil
 
@@ -207,6 +209,16 @@ func (e *fakeEngine) exit(name string, s container.State) {
 func (e *fakeEngine) MoveFiles(_ context.Context, _, to string, _ engine.MoveOptions) error {
 	defer e.mu.Unlock()
 	return e.beginCall("MoveFiles", to)
+}
+
+func (e *fakeEngine) UpdateFolder(_ context.Context, name string, _ engine.FolderUpdate) ([]string, error) {
+	defer e.mu.Unlock()
+	return nil, e.beginCall("UpdateFolder", name)
+}
+
+func (e *fakeEngine) HasOwnFiles(_ context.Context, name string, _ time.Time) (bool, error) {
+	defer e.mu.Unlock()
+	return e.hasOwnFiles, e.beginCall("HasOwnFiles", name)
 }
 
 func (e *fakeEngine) Purge(ctx context.Context, name string, force bool) error {

@@ -101,7 +101,11 @@ func (r *runner) noteWarnings(warnings []string) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.diagnosis.warnings = warnings
+	for _, w := range warnings {
+		if !slices.Contains(r.diagnosis.warnings, w) { // a second attempt repeats them
+			r.diagnosis.warnings = append(slices.Clip(r.diagnosis.warnings), w)
+		}
+	}
 }
 
 // reportRechecked answers a request for a health check, for which a rollout is waiting.

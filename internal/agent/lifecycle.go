@@ -155,9 +155,6 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	if err := r.claimVolumes(taskCtx, t, spec.HostConfig.Mounts); err != nil {
 		return err
 	}
-	if err := r.waitToFill(taskCtx, spec); err != nil {
-		return err
-	}
 	if err := r.joinDonors(taskCtx, t, &spec); err != nil {
 		return err
 	}
@@ -221,6 +218,9 @@ func (r *runner) startWhenDue(ctx, taskCtx context.Context) error {
 		return err
 	}
 	if err := r.waitForVolumes(taskCtx); err != nil {
+		return err
+	}
+	if err := r.updateFolders(ctx, taskCtx); err != nil {
 		return err
 	}
 

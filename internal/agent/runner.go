@@ -39,6 +39,7 @@ type runner struct {
 	started    bool                    // the container may have been started since tendEndedTask last looked
 	parked     bool                    // the task has ended, and the runner has no goroutine
 	diagnosis  diagnosis
+	readyAt    time.Time        // when this daemon has reported the task as running, by the machine's clock
 	status     swarm.TaskStatus // the latest status
 
 	containerID string // empty if there is no container; written only by the goroutine of run
@@ -186,6 +187,8 @@ func (r *runner) report(state swarm.TaskState, message, errText string, c *swarm
 	}
 
 	if state == swarm.TaskStateRunning && r.status.State != state {
+		r.readyAt = time.Now()
+
 		// These said why the task was not ready.
 		if !isPause(r.diagnosis.finding) {
 			r.diagnosis.finding = nil

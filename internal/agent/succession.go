@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -13,7 +14,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/template"
-	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -21,6 +21,9 @@ import (
 // cannot guarantee that: they do not wait for a node that is down, nor for the tasks of another service.
 func (r *runner) waitForPredecessors(taskCtx context.Context) error {
 	if err := r.waitForImageVolumes(taskCtx); err != nil {
+		return err
+	}
+	if err := r.waitForOwnFiles(taskCtx); err != nil {
 		return err
 	}
 
@@ -65,6 +68,39 @@ func (r *runner) waitForImageVolumes(taskCtx context.Context) error {
 		return nil
 	}
 
+	return r.waitForHandover(taskCtx, old)
+}
+
+// waitForOwnFiles waits for the stop of the task whose files this one inherits, if that has written files while it
+// served. Under Compose, an edit of a ./ mount keeps them. A server that has not, like most proxies, can start first.
+func (r *runner) waitForOwnFiles(taskCtx context.Context) error {
+	from := r.currentTask().Files.From
+	if from == "" {
+		return nil
+	}
+
+	old := r.findServingInSlot()
+	if old == nil || old.id != from {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(taskCtx, inspectTimeout)
+	defer cancel()
+
+	readyAt := old.currentTask().RunningAt // if an earlier daemon has started it
+	old.mu.Lock()
+	readyAt = cmp.Or(old.readyAt, readyAt)
+	old.mu.Unlock()
+
+	// In doubt the files are kept.
+	if has, err := r.agent.cfg.Engine.HasOwnFiles(ctx, taskName(old.currentTask()), readyAt); err == nil && !has {
+		return nil
+	}
+	return r.waitForHandover(taskCtx, old)
+}
+
+// waitForHandover has the managers stop a task that was meant to serve until this one does, and waits for that.
+func (r *runner) waitForHandover(taskCtx context.Context, old *runner) error {
 	r.report(swarm.TaskStateReady, cluster.MessageNeedsVolume, "", nil)
 	select {
 	case <-old.stopped:
@@ -151,24 +187,6 @@ func (r *runner) waitForAnonymousVolume(taskCtx context.Context, target string) 
 
 	r.report(swarm.TaskStateReady, "waiting for task "+taskName(old.currentTask())+" to stop", "", nil)
 	return r.waitUntilDue(taskCtx)
-}
-
-// waitToFill keeps a replica that is held back from creating its container, if that would fill a seeded volume. One
-// that yields to a pre_start hook has the earlier template, and the hook would run the previous release's migration.
-//
-// A handover needs the container before the old task stops, and a sleeping replica needs it to wake quickly.
-func (r *runner) waitToFill(taskCtx context.Context, spec engine.Spec) error {
-	t := r.currentTask()
-	isHeldBack := t.DesiredState == swarm.TaskStateReady && !t.IsSide() && t.Predecessor == "" && !t.Resumes
-	if !isHeldBack || len(spec.Fills) == 0 {
-		return nil
-	}
-
-	r.report(swarm.TaskStateReady, "prepared", "", nil)
-	if err := r.waitUntilDue(taskCtx); err != nil {
-		return err
-	}
-	return r.waitForVolumes(taskCtx)
 }
 
 // findPredecessor returns a runner that must stop before r starts, or nil. Holding the agent's lock ensures that it

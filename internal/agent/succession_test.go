@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -135,36 +136,52 @@ func TestNoHandoverOnAFullDisk(t *testing.T) {
 	})
 }
 
-func TestAHeldBackReplicaFillsNoVolume(t *testing.T) {
-	for name, c := range map[string]struct {
-		from, predecessor string
-		wantContainer     bool
-	}{
-		"a seeded volume": {"/.shoal/files", "", false},
-		"in a handover":   {"/.shoal/files", "old", true},
-		"another volume":  {"", "", true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				f := newFixture(t)
-				f.startAgent()
-				task := newTask("a", 0)
-				task.DesiredState, task.Predecessor = swarm.TaskStateReady, c.predecessor
-				task.Spec.ContainerSpec.Mounts = []mount.Mount{{
-					Type:          mount.TypeVolume,
-					Source:        "files",
-					Target:        "/src",
-					VolumeOptions: &mount.VolumeOptions{Labels: map[string]string{cluster.LabelFill: c.from}},
-				}}
-				f.createTasks(task)
+func TestAFolderChangesOnlyWhenItsTaskIsDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.eng.setFaults(func(method, _ string) error {
+			if method == "UpdateFolder" {
+				return errdefs.ErrInvalidArgument.WithMessage("a conflict")
+			}
+			return nil
+		})
+		f.startAgent()
 
-				if st := f.waitForState("a", swarm.TaskStateReady); (st.ContainerStatus != nil) != c.wantContainer {
-					t.Errorf("got %+v, want a container: %t", st, c.wantContainer)
-				}
+		task := newTask("a", 0)
+		task.DesiredState, task.Predecessor = swarm.TaskStateReady, "old"
+		task.Spec.ContainerSpec.Mounts = []mount.Mount{cluster.Folder{Volume: "files"}.Mount("", "/src", false, true)}
+		f.createTasks(task)
+		settle(time.Minute)
+		if got := f.status("a"); got.State != swarm.TaskStateReady {
+			t.Errorf("before its turn: got %+v, want a prepared task", got)
+		}
 
-				f.setDesired("a", swarm.TaskStateRunning)
-				f.waitForState("a", swarm.TaskStateRunning)
-			})
+		f.setDesired("a", swarm.TaskStateRunning)
+		if got := f.waitForState("a", swarm.TaskStateRejected); !strings.Contains(got.Err, "a conflict") {
+			t.Errorf("got %+v, want the folder's conflict", got)
+		}
+	})
+}
+
+func TestATaskStartsFirstUnlessItWouldLoseFiles(t *testing.T) {
+	for hasOwnFiles, want := range map[bool]swarm.TaskState{false: swarm.TaskStateRunning, true: swarm.TaskStateReady} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.eng.hasOwnFiles = hasOwnFiles
+			f.startAgent()
+			f.createTasks(newTask("a", 0))
+			f.waitForState("a", swarm.TaskStateRunning)
+
+			next := newTask("b", 0)
+			next.Files.From = "a"
+			f.createTasks(next)
+			settle(time.Minute)
+			if got := f.status("b"); got.State != want {
+				t.Errorf("beside a task with own files (%t): got %+v, want %s", hasOwnFiles, got, want)
+			}
+
+			f.setDesired("a", swarm.TaskStateShutdown)
+			f.waitForState("b", swarm.TaskStateRunning)
 		})
 	}
 }

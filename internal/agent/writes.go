@@ -92,7 +92,7 @@ func (r *runner) watchMount(
 		return nil, err
 	}
 
-	// A task can write only within its subpath. Beside that of a seeded volume lies the record that each fill rewrites.
+	// A task can write only within its subpath. Beside a lasting folder lies the record that deliveries rewrite.
 	watched := &watchedMount{}
 	if m.VolumeOptions != nil && isPlainSubpath(dir, m.VolumeOptions.Subpath) {
 		watched.subpath = m.VolumeOptions.Subpath

@@ -12,7 +12,7 @@ import (
 //	Comparison                  Also ignores               Also compares                  The question
 //	SameTemplate                                                                          Is this that template?
 //	SameTemplateButForRestarts  forced updates, restarts                                  Is this the revision's template?
-//	SameContainer               restarts, placement                                       May a task inherit the files?
+//	SameContainer               restarts, placement, ./                                   May a task inherit the files?
 //	SameTasks                   placement                  host ports, Access, egress     Is there anything to try?
 //	Task.MatchesService                                    host ports, Access, egress     Must the task be replaced?
 //
@@ -31,12 +31,14 @@ func SameTemplateButForRestarts(a, b *swarm.ServiceSpec) bool {
 	return SameTemplate(a, &restarted)
 }
 
-// SameContainer reports whether two templates differ in nothing but restarts, placement and the settings of volumes.
+// SameContainer reports whether two templates differ in nothing but restarts, placement, the settings of volumes and
+// the version of their ./ mounts' files. Under Compose, an edit of those keeps the container too.
 func SameContainer(a, b *swarm.TaskSpec) bool {
 	normalize := func(template *swarm.TaskSpec) swarm.TaskSpec {
 		normal := WithoutVolumeSettings(*template)
 		normal.ForceUpdate %= restartStep
 		normal.Placement = nil
+		normal.ContainerSpec = withoutFileVersions(&normal)
 		return normal
 	}
 	return reflect.DeepEqual(normalize(a), normalize(b))

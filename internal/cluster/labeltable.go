@@ -296,8 +296,15 @@ var managedLabels = []LabelInfo{
 		Name:   "shoal.fill",
 		On:     []LabelPlace{OnVolume},
 		Values: "The target of an image mount",
-		Summary: "Set by a deploy for [a folder that is shared or " +
-			"kept](../guides/files.md#how-relative-paths-are-mounted)",
+		Summary: "Set by a deploy for [a lasting " +
+			"folder](../guides/files.md#how-relative-paths-are-mounted)",
+	},
+	{
+		Name:   LabelImported,
+		On:     []LabelPlace{OnVolume},
+		Values: "`true`",
+		Summary: "Set by a deploy that has sent [a lasting " +
+			"folder](../guides/files.md#move-a-project-with-its-data) to its node before any task",
 	},
 	{
 		Name:   "shoal.mode",

@@ -47,6 +47,8 @@ type Stack struct {
 	// WithoutRestart names, in order, the services to which their last deploy gave no restart policy. Their specs have
 	// "on-failure", and another value there would replace the tasks of an unchanged file. See [Stack.MayBeOneOff].
 	WithoutRestart []string `json:",omitempty"`
+	// Project is zero for a stack that has never had a ./ mount.
+	Project Project `json:",omitzero"`
 	// ShownLimitations is a hash of the limitations that a deploy has shown last, which the next need not repeat.
 	ShownLimitations string `json:",omitempty"`
 }
@@ -110,7 +112,7 @@ func (s *Stack) KeepsRestrictions() bool { return len(s.HandRestrictions) > 0 }
 
 // OutlastsRevisions reports whether the record must stay when the stack is removed.
 func (s *Stack) OutlastsRevisions() bool {
-	return len(s.HandRestrictions)+len(s.LoopbackPorts)+len(s.Former) > 0
+	return len(s.HandRestrictions)+len(s.LoopbackPorts)+len(s.Former)+len(s.Project.Mounted) > 0
 }
 
 func (*Stack) Kind() Kind                      { return KindStack }

@@ -32,6 +32,7 @@ type Engine interface {
 	HealthChecks
 	Images
 	Volumes
+	Folders
 	Networks
 	EventFeed
 	Disk
@@ -40,6 +41,9 @@ type Engine interface {
 	// a call can be repeated. It returns NotFound if that container is gone, and Conflict if a container is in another
 	// state or the two have different images.
 	MoveFiles(ctx context.Context, from, to string, o MoveOptions) error
+	// HasOwnFiles reports whether a container has a file outside its mounts that is not from its present start: one that
+	// it has written after readyAt, or has taken over. Empty files do not count.
+	HasOwnFiles(ctx context.Context, name string, readyAt time.Time) (bool, error)
 	// Usage counts containers and images, for `info`.
 	Usage(ctx context.Context) (Usage, error)
 	// Measure returns a running container's counters. It is cheaper than Stats, and marks what was not measured.
@@ -119,10 +123,8 @@ type Spec struct {
 	// survive a daemon restart, but are discarded when the container exits or a start fails with any error other than
 	// Unavailable. A container with files can therefore run only once.
 	Files []File
-	// Owned lists the targets of volumes and images that go to the container's user if they belong to root.
+	// Owned lists the targets of images whose files go to the container's user if they belong to root.
 	Owned []string
-	// Fills gives for the target of a volume that of the mounted image whose files it gets; see package refill.
-	Fills map[string]string
 	// Restricted lists the targets of the binds in HostConfig.Mounts that are private, nosuid and nodev. The container
 	// does not start if the path to such a source has a symbolic link, or overlaps the daemon's data or sockets.
 	Restricted []string

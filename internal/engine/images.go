@@ -11,6 +11,8 @@ import (
 	"github.com/moby/moby/api/types/system"
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"shoal.dev/shoal/internal/lib/filelist"
 )
 
 // Images stores and transfers images. An image is a manifest or a multi-platform index, whose digest is the image ID.
@@ -57,7 +59,11 @@ type ImageArchives interface {
 	Import(ctx context.Context, r io.Reader, o ImportOptions) (string, error)
 	// ImportFiles is like Import, for an uncompressed stream and an image that fits any platform. The image gets no
 	// name, is not unpacked, is kept for an hour, and has the owner in [StoredImage.MadeFor].
-	ImportFiles(ctx context.Context, r io.Reader, owner string) (string, error)
+	// Unless base is "", the stream is a layer with the changes to what ListFiles returns for that image.
+	ImportFiles(ctx context.Context, r io.Reader, owner, base string) (string, error)
+	// ListFiles returns the entries that an import on this base begins with. It returns NotFound unless this engine has
+	// imported the image for that owner.
+	ListFiles(ctx context.Context, base, owner string) ([]filelist.Entry, error)
 }
 
 // Registries transfers images to and from registries. Credentials are sent only to the reference's own registry.

@@ -285,7 +285,7 @@ func (n *localNode) outlastMember(run func(context.Context) error) func(context.
 
 // wholeAPI returns the Engine API for the person in a request's context. Who is no admin must pass the gate first.
 func (n *localNode) wholeAPI() http.Handler {
-	return n.routeToConsole(n.auditShells(n.admitBuilds(n.routeToNodes(n.localAPI()))))
+	return n.routeToConsole(n.auditShells(n.admitBuilds(n.admitFolderUses(n.routeToNodes(n.localAPI())))))
 }
 
 // localAPI returns the Engine API without routing to other nodes' containers.
@@ -419,6 +419,7 @@ func (n *localNode) wireAPI(m Machine) {
 		Containers:  n.guardTasks(eng),
 		Images:      eng,
 		Volumes:     eng,
+		Folders:     eng,
 		Disk:        eng,
 		DiskReport:  n,
 		Events:      eng,

@@ -3,6 +3,7 @@ package history
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -75,6 +76,12 @@ func (s *State) describeService(service *Service, defaultRestart string) object 
 	}
 	if service.Has("start-first") {
 		deploy["update_config"] = object{"order": "start-first"}
+	}
+
+	// Shoal asks for this label, and Compose ignores it.
+	writesHere := func(m Mount) bool { return m.IsRelative() && !m.ReadOnly }
+	if len(deploy) > 0 && !s.IsSwarm && slices.ContainsFunc(service.Mounts, writesHere) {
+		deploy["labels"] = object{"shoal.data.overlap": "true"}
 	}
 	if service.Has("health") || service.Options["broken"] == "health" {
 		keys["healthcheck"] = describeHealthCheck(service)

@@ -59,6 +59,36 @@ var Allowed = []*Allowance{
 		allows:    allowLateEdit,
 	},
 	{
+		Topic:     "`restart` after such an edit",
+		Docker:    "Applies it",
+		Shoal:     "Is refused until you deploy",
+		InCompose: true,
+		allows:    allowDeployBeforeRestart,
+	},
+	{
+		Topic:       "An edit of a file that a container has written too",
+		Docker:      "Changes the same file",
+		Shoal:       "Stops the deploy until you [pull or push the file](../guides/files.md#settle-a-conflict)",
+		InCompose:   true,
+		allows:      allowConflict,
+		endsHistory: true,
+	},
+	{
+		Topic:     "`up` after renaming the project's folder",
+		Docker:    "Starts a new project, with the same `./` mounts and new volumes",
+		Shoal:     "Is refused until `-p` names the stack, which has its volumes too",
+		InCompose: true,
+		allows:    allowDataAfterRename,
+	},
+	{
+		Topic:       "Two projects that mount one writable `./` path",
+		Docker:      "Share its files",
+		Shoal:       "The second is refused",
+		InCompose:   true,
+		allows:      allowRefusedSharing,
+		endsHistory: true,
+	},
+	{
 		Topic: "`up` after a change of `replicas` or `ports`, a prune of the build cache, " +
 			"or from another clone",
 		Docker:    "May replace an unchanged container",

@@ -1,7 +1,9 @@
 package judge
 
 import (
+	"path"
 	"slices"
+	"strings"
 
 	"shoal.dev/shoal/compat/twin/history"
 )
@@ -70,6 +72,47 @@ func allowLateEdit(state *history.State, d Difference) bool {
 		return state.Step().Verb() != "restart" && slices.Contains(service.Pending, removal)
 	}
 	return false
+}
+
+// allowDeployBeforeRestart covers the start by the deploy that the refusal advises.
+func allowDeployBeforeRestart(state *history.State, d Difference) bool {
+	service := state.FindService(d.Fact.Service())
+	return d.Kind == Restarted && state.Step().Verb() == "restart" && service.MountsAny(service.Pending)
+}
+
+func allowConflict(state *history.State, d Difference) bool {
+	if d.Kind != Refused {
+		return false
+	}
+
+	// A write to a mounted file reaches it whatever its name.
+	isWritten := func(edit history.Step) bool {
+		return slices.ContainsFunc(state.Past, func(step history.Step) bool {
+			if step.Verb() != "write" && step.Verb() != "delete" {
+				return false
+			}
+			return step[2] == path.Base(edit[1]) || slices.ContainsFunc(state.FindService(step[1]).Mounts,
+				func(m history.Mount) bool { return path.Clean(m.Source) == path.Clean(edit[1]) })
+		})
+	}
+	return slices.ContainsFunc(state.Past, func(step history.Step) bool {
+		return slices.Contains([]string{"edit", "touch", "remove"}, step.Verb()) && isWritten(step)
+	})
+}
+
+func allowDataAfterRename(state *history.State, d Difference) bool {
+	if d.Kind != Extra {
+		return false
+	}
+
+	mount, isMounted := state.FindService(d.Fact.Service()).Running().FindMount(d.Fact.Path())
+	return isMounted && !mount.IsRelative() && areOlder(d.Marks, state.FindLast("rename"))
+}
+
+func allowRefusedSharing(state *history.State, d Difference) bool {
+	leaves := func(m history.Mount) bool { return strings.HasPrefix(m.Source, "../") }
+	return d.Kind == Refused && len(state.Projects) > 1 && slices.ContainsFunc(state.Services(),
+		func(service *history.Service) bool { return slices.ContainsFunc(service.Mounts, leaves) })
 }
 
 func allowKeptContainer(state *history.State, d Difference) bool {

@@ -38,7 +38,10 @@ func (s *side) takeLikeDocker(ctx context.Context, step history.Step, docker jud
 			return nil
 		}
 
-		if flag != "" {
+		if name := advisedName.FindStringSubmatch(flag); name != nil {
+			s.keptName = name[1]
+			command = strings.Replace(command, " compose ", " compose -p "+s.keptName+" ", 1)
+		} else if flag != "" {
 			command = addFlag(command, step.Verb(), flag)
 		} else if _, err := s.run(ctx, s.state.Current.Folder, advised); err != nil {
 			return err
@@ -76,13 +79,21 @@ func (s *side) isUnchanged(ctx context.Context) (bool, error) {
 }
 
 var (
-	advisedFlag    = regexp.MustCompile(`--allow [a-z-]+(,[a-z-]+)*|--yes`)
+	advisedFlag = regexp.MustCompile(`--allow [a-z-]+(,[a-z-]+)*|--yes|add -p \w+`)
+	advisedName = regexp.MustCompile(`^add -p (\w+)`)
+	// givesUpFiles matches the refusals whose commands lead to another result than Docker's, as they say.
+	givesUpFiles   = regexp.MustCompile(`do not see each other's files|To send yours`)
 	advisedCommand = regexp.MustCompile(`(?m)(?:^ +|: )(shoal [^\n]+)$`)
 )
 
 // findAdvice returns what a refusal tells the user to do: a flag for the same command, or another command to run first.
 func findAdvice(output string) (flag, command string) {
-	flag = advisedFlag.FindString(strings.Join(strings.Fields(output), " ")) // it may be wrapped
+	unwrapped := strings.Join(strings.Fields(output), " ")
+	if givesUpFiles.MatchString(unwrapped) {
+		return "", ""
+	}
+
+	flag = advisedFlag.FindString(unwrapped)
 	if match := advisedCommand.FindStringSubmatch(output); match != nil && flag == "" {
 		command = match[1]
 	}

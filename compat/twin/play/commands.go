@@ -35,6 +35,9 @@ func (s *side) spellComposeCommand(step history.Step) string {
 	if s.isDocker {
 		compose[0] = "docker"
 	}
+	if s.keptName != "" && s.state.Current == s.state.Projects[0] {
+		compose = append(compose, "-p", s.keptName)
+	}
 
 	var words []string
 	switch step.Verb() {

@@ -23,6 +23,8 @@ const commandTimeout = 3 * time.Minute
 
 // side is a lab with one engine, and a user who works with it.
 type side struct {
+	// keptName is the stack's name that Shoal has advised for the first project, after a rename of its folder.
+	keptName string
 	lab      *lab.Lab
 	isDocker bool
 	hosts    int

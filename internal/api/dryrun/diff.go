@@ -67,6 +67,7 @@ func (c comparison) listChanges() ([]shoalapi.DryRunChange, error) {
 		add(diffRecords(c, "previews of", summarizePreviewRules)),
 		add(diffRecords(c, "preview", summarizePreview)),
 		add(c.diffProtections(), nil),
+		add(c.diffIgnoredFiles(), nil),
 		add(diffRecords(c, "maintenance of", summarizeMaintenance)),
 		add(c.listEndedRestrictions(), nil),
 		add(c.listUnlocked(), nil),

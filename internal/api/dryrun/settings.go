@@ -298,6 +298,9 @@ func (d describer) describeMount(m mount.Mount) setting {
 	if m.ReadOnly {
 		value += ":ro"
 	}
+	if m.ImageOptions != nil && strings.HasPrefix(target, "/.shoal/") { // users know a delivery by its ./ path
+		target = cluster.SpellPathInImage(m.ImageOptions.Subpath)
+	}
 	if m.Type == mount.TypeVolume || m.Type == mount.TypeBind { // the source tells them apart
 		m.Type = ""
 	}

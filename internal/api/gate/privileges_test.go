@@ -89,7 +89,9 @@ var pathsWithoutEntry = strings.Fields(`
 	/services/{id}/promote /services/{id}/rebalance /services/{id}/run /services/{id}/update
 	/stacks/{id}/maintenance /stacks/{id}/operations /stacks/{id}/sleep /stacks/{id}/wake
 	/stacks/{id}/protection /stacks/{id}/restore /stacks/{id}/revisions /stacks/{id}/rollback /stacks/{id}/variables
-	/unlock`)
+	/unlock /stacks/{id}/ignored-files /stacks/{id}/folder/node
+	/stacks/{id}/folder/state /stacks/{id}/folder/pull /stacks/{id}/folder/upload /stacks/{id}/folder/push
+	/stacks/{id}/folder/copies`)
 
 // give adds settings to a service and its tasks, and returns one of its replicas.
 func (f *fixture) give(service, settings string) (replica *cluster.Task) {

@@ -82,8 +82,18 @@ func openRoutes() []route {
 		operator("GET", shoalapi.PathImages),
 		operator("POST", shoalapi.PathImages),
 		operator("POST", shoalapi.PathFiles),
+		operator("GET", shoalapi.PathFiles),
 		operator("GET", shoalapi.PathBuilders),
 		operator("POST", shoalapi.PathBuild).with(shoalapi.HeaderNode), // the leader checks it; see AllowBuilder
+
+		// The leader checks the volume and the node; see AllowFolderUse.
+		operator("POST", shoalapi.PathFolderState).with(shoalapi.HeaderNode),
+		operator("POST", shoalapi.PathFolderUpload).with(shoalapi.HeaderNode),
+		operator("POST", shoalapi.PathFolderPush).with(shoalapi.HeaderNode),
+		operator("POST", shoalapi.PathFolderPull).with(shoalapi.HeaderNode),
+		operator("POST", shoalapi.PathFolderCopies).with(shoalapi.HeaderNode),
+		operator("POST", shoalapi.PathFolderNode),
+		operator("POST", shoalapi.PathIgnoredFiles),
 
 		viewer("GET", shoalapi.PathFollows),
 		viewer("GET", shoalapi.PathFollow),

@@ -111,7 +111,9 @@ func (f *fixture) tryRoute(method, pattern, role string) {
 		}
 	}
 
-	if pattern != shoalapi.PathBuild { // whose node the leader checks
+	// The leader checks the node of these.
+	isOfFolder := strings.Contains(pattern, "/folder/") && pattern != string(shoalapi.PathFolderNode)
+	if pattern != shoalapi.PathBuild && !isOfFolder {
 		f.mustRefuse(operator, request, 403, "may not choose a node", append(headers, shoalapi.HeaderNode, "node1")...)
 	}
 }

@@ -26,6 +26,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/httpapi/compat"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/engine"
 )
 
 // Request limits. Docker has none; these are far above what real clients need.
@@ -47,6 +48,7 @@ type Config struct {
 	Containers  Containers
 	Images      Images
 	Volumes     Volumes
+	Folders     engine.Folders
 	Disk        Disk
 	Events      Events
 	Usage       Usage
@@ -128,6 +130,7 @@ func (a *api) routes() []route {
 	all = append(all, a.policyRoutes()...)
 	all = append(all, a.previewRoutes()...)
 	all = append(all, a.stackRoutes()...)
+	all = append(all, a.folderRoutes()...)
 	all = append(all, a.sleepRoutes()...)
 	all = append(all, a.variableRoutes()...)
 	all = append(all, a.upgradeRoutes()...)

@@ -90,7 +90,7 @@ func TestEveryWriteOfRecordsCanBePreviewed(t *testing.T) {
 	exempt := []string{
 		// These write only an audit entry.
 		"POST /shoal/v1/tasks/{id}/shell", "POST /shoal/v1/tasks/{id}/forward", "POST /shoal/v1/builders/{id}/use",
-		"POST /shoal/v1/tasks/{id}/debug",
+		"POST /shoal/v1/tasks/{id}/debug", "POST /shoal/v1/stacks/{id}/folder/use",
 		// As with an exec, no record shows what a command would do.
 		"POST /shoal/v1/services/{id}/commands", "DELETE /shoal/v1/commands/{id}",
 	}

@@ -18,6 +18,7 @@ const stackRestoreTimeout = time.Hour
 type Stacks interface {
 	Previews
 	Variables
+	StackFolders
 	Sleep
 	ServiceWriter
 	RemoveServiceAsPlanned(ctx context.Context, id string) error

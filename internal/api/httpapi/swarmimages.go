@@ -57,8 +57,15 @@ func (a *api) swarmImageRoutes() []route {
 			internal(),
 		post(shoalapi.PathFiles, with(a.importFiles)).onThisNode().upload().
 			describe("importFiles", "Turns a tar archive of up to 1 GiB into an image without a name or platform").
-			query(textParam("stack", "The stack that will use the files")).
+			query(
+				textParam("stack", "The stack that will use the files"),
+				textParam("base", "An image of earlier files, to which the archive adds a layer"),
+			).
 			takesMedia(mediaTypeTar).returns(shoalapi.AddImagePart{}).worksOnAnyNode(),
+		get(shoalapi.PathFiles, with(a.listFiles)).
+			describe("listFiles", "Lists the files that an import begins with if it has this base").
+			query(textParam("stack", "The image's stack"), textParam("base", "The image's ID")).
+			internal(),
 	}
 }
 
@@ -106,11 +113,25 @@ func (a *api) importFiles(c *call) error {
 		return invalidArgument("invalid archive: %s", err)
 	}
 
-	id, err := a.Images.ImportFiles(c.Context(), http.MaxBytesReader(nil, archive, shoalapi.MaxFilesSize), stack)
+	limited := http.MaxBytesReader(nil, archive, shoalapi.MaxFilesSize)
+	id, err := a.Images.ImportFiles(c.Context(), limited, stack, c.query.Get("base"))
 	if err != nil {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, shoalapi.AddImagePart{Digest: id})
+}
+
+func (a *api) listFiles(c *call) error {
+	stack := c.query.Get("stack")
+	if err := a.SwarmImages.CheckFiles(c.Context(), stack); err != nil {
+		return err
+	}
+
+	entries, err := a.Images.ListFiles(c.Context(), c.query.Get("base"), stack)
+	if err != nil {
+		return err
+	}
+	return c.writeFileList(entries)
 }
 
 // plainBody returns a request's body without its Content-Encoding.

@@ -8,6 +8,7 @@ import (
 
 // PathFiles makes an image of a tar archive, which may have the Content-Encoding gzip, for the parameter "stack". The
 // image fits any platform, has no name, and is kept for an hour. The answer is its [AddImagePart].
+// With the parameter "base", the archive is a layer with the changes to the entries that a GET returns for that image.
 const PathFiles = Prefix + "/files"
 
 // MaxFilesSize limits that archive, in bytes.

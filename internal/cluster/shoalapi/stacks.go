@@ -87,6 +87,10 @@ type Submission struct {
 	IsUnfinished bool `json:",omitempty"`
 	// Inputs is nil if the client does not know them. The stack then keeps those of its last deploy.
 	Inputs *cluster.Inputs `json:",omitempty"`
+	// Project is nil if the stack keeps what it knows. Its Ignored does not count.
+	Project *cluster.Project `json:",omitempty"`
+	// IsNamedAfterFolder means that the user has not named the stack, so that a renamed folder gives another one.
+	IsNamedAfterFolder bool `json:",omitempty"`
 	// OmittedFiles names the files of [Stack.Source] that the client has in its folder, but has not read.
 	OmittedFiles []string `json:",omitempty"`
 	// AddedFiles names the override files that the client has found by itself, and the last deploy has left out.
@@ -209,6 +213,8 @@ type Stack struct {
 
 	// Source is what the newest deploy has read that was not rolled back.
 	Source StackSource `json:"Source,omitzero"`
+	// Project is what the stack remembers of its ./ mounts, also after its removal.
+	Project cluster.Project `json:"Project,omitzero"`
 
 	Revisions []StackRevision // oldest first
 	// RollbackTarget is the number that a [Rollback] would choose, or 0.

@@ -15,6 +15,7 @@ const (
 	UnmountedData      code = "unmounted-data"      // a path gets no data at all
 	ReplacedVolume     code = "replaced-volume"     // the same program gets another volume that no file names
 	AbandonedFolder    code = "abandoned-folder"    // the data of a removed service's ./ path stays behind
+	OtherProject       code = "other-project"       // another stack has the data of a new ./ mount
 	DeletedCheckpoints code = "deleted-checkpoints" // a label deletes a volume's checkpoints
 	SharedVolume       code = "shared-volume"       // a service writes beside another stack's service
 	SecondWriter       code = "second-writer"       // the same, and both run the same program

@@ -70,6 +70,7 @@ var table = map[shoalapi.FindingCode]row{
 	UnmountedData:      {mayAsk, mayAsk, refusal},
 	ReplacedVolume:     {mayAsk, refusal, refusal},
 	AbandonedFolder:    {mayAsk, mayAsk, refusal},
+	OtherProject:       {mayAsk, refusal, refusal},
 	DeletedCheckpoints: {mayAsk, mayAsk, refusal},
 	SharedVolume:       {mayAsk, mayAsk, refusal},
 	SecondWriter:       {mayAsk, refusal, refusal},

@@ -46,7 +46,7 @@ func (c Case) listRuns(snap *store.Snapshot) (runs []run, isWhole bool) {
 	hasLostRestart := false
 
 	for _, t := range slices.SortedFunc(snap.TasksByService(c.Service.ID), status.NewestFirst) {
-		slot, change := t.SlotClaim(), compareProgram(c.Stack, c.Service.ID, c.To, &t.Spec)
+		slot, change := t.SlotClaim(), c.compareToOld(t)
 		if hasRunOldProgram[slot] {
 			continue
 		}
@@ -80,6 +80,16 @@ func (c Case) listRuns(snap *store.Snapshot) (runs []run, isWhole bool) {
 		isWhole = isWhole && (hasRunOldCode[slot] || (followsOldCode && t.Attempt == 0))
 	}
 	return runs, isWhole
+}
+
+// compareToOld compares a task's program with that of c.To. A task from version 0.7.0 may have writable copies where
+// c.To has the same files in lasting folders.
+func (c Case) compareToOld(t *cluster.Task) cluster.ProgramChange {
+	spec := &swarm.ServiceSpec{Annotations: c.Service.Spec.Annotations, TaskTemplate: t.Spec}
+	if c.Stack != nil {
+		spec = c.Stack.Project.WithLastingCopies(spec)
+	}
+	return compareProgram(c.Stack, c.Service.ID, c.To, &spec.TaskTemplate)
 }
 
 // mayHaveRun reports whether a task's program has started, or may do so without a report.

@@ -12,8 +12,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// Each new task brings its own version of the project's files into a seeded volume, even if it only reads them. If the
-// services of one such volume had different versions, all would run the code of whichever task was created last.
+// Each new task brings its own version of the project's files into a lasting folder, even if it only reads them. If the
+// services of one such folder had different versions, all would run the code of whichever task has started last.
 
 // FindContestedVolume returns a seeded volume into which the tasks of two templates bring different files, or "".
 func FindContestedVolume(a, b *swarm.TaskSpec) string {
@@ -22,9 +22,9 @@ func FindContestedVolume(a, b *swarm.TaskSpec) string {
 
 // ListContestedVolumes returns all volumes of which [FindContestedVolume] returns the first.
 func ListContestedVolumes(a, b *swarm.TaskSpec) (names []string) {
-	for _, m := range listMounts(a) {
-		if ours, theirs := FindSeed(a, m.Source), FindSeed(b, m.Source); ours != "" && theirs != "" && ours != theirs {
-			names = append(names, m.Source)
+	for _, d := range cluster.ListDeliveries(a) {
+		if theirs := findImageFor(b, d); theirs != "" && theirs != d.Image && !slices.Contains(names, d.Volume) {
+			names = append(names, d.Volume)
 		}
 	}
 	return names
@@ -43,24 +43,19 @@ func FindReseededVolume(snap *store.Snapshot, s *cluster.Service) string {
 		tasks = slices.AppendSeq(tasks, snap.AllTasksOf(c.ID))
 	}
 
-	for _, m := range listMounts(&s.Spec.TaskTemplate) {
-		own := FindSeed(&s.Spec.TaskTemplate, m.Source)
-		if own == "" {
-			continue
-		}
-
+	for _, own := range cluster.ListDeliveries(&s.Spec.TaskTemplate) {
 		var lastOwn, lastOther time.Time
 		for _, t := range tasks {
-			switch seed := FindSeed(&t.Spec, m.Source); {
+			switch seed := findImageFor(&t.Spec, own); {
 			case seed == "", !hasHadContainer(t):
-			case seed == own && t.CreatedAt.After(lastOwn):
+			case seed == own.Image && t.CreatedAt.After(lastOwn):
 				lastOwn = t.CreatedAt
-			case seed != own && t.CreatedAt.After(lastOther):
+			case seed != own.Image && t.CreatedAt.After(lastOther):
 				lastOther = t.CreatedAt
 			}
 		}
 		if !lastOther.IsZero() && !lastOther.Before(lastOwn) {
-			return m.Source
+			return own.Volume
 		}
 	}
 	return ""
@@ -70,16 +65,27 @@ func hasHadContainer(t *cluster.Task) bool {
 	return t.HasStarted() || t.Writes() != nil || t.Status.ContainerStatus != nil
 }
 
-// FindSeed returns the image whose files a template's tasks bring into a volume, or "".
-func FindSeed(t *swarm.TaskSpec, volume string) string {
-	mounts := listMounts(t)
-	for _, m := range mounts {
-		isSeed := func(image mount.Mount) bool { return image.Target == cluster.FilledFrom(m) }
-		if i := slices.IndexFunc(mounts, isSeed); i >= 0 && m.Source == volume {
-			return mounts[i].Source
+// findImageFor returns the image that a template's tasks bring to the place of a delivery, or "".
+func findImageFor(t *swarm.TaskSpec, place cluster.FolderDelivery) string {
+	for _, d := range cluster.ListDeliveries(t) {
+		if d.Volume == place.Volume && d.Subpath == place.Subpath {
+			return d.Image
 		}
 	}
 	return ""
+}
+
+// AgreeOnVolume reports whether the tasks of two templates bring files to the same places in a volume, and the same
+// files to each.
+func AgreeOnVolume(a, b *swarm.TaskSpec, volume string) bool {
+	return SharesDelivery(a, b, volume) && !slices.Contains(ListContestedVolumes(a, b), volume)
+}
+
+// SharesDelivery reports whether the tasks of two templates bring files to one place in a volume.
+func SharesDelivery(a, b *swarm.TaskSpec, volume string) bool {
+	return slices.ContainsFunc(cluster.ListDeliveries(a), func(d cluster.FolderDelivery) bool {
+		return d.Volume == volume && findImageFor(b, d) != ""
+	})
 }
 
 func listMounts(t *swarm.TaskSpec) []mount.Mount {

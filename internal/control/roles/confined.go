@@ -197,6 +197,32 @@ func (f fence) checkVolume(m mount.Mount) error {
 	return cmp.Or(f.checkOtherUsers(m.Source), f.checkDataOwner(m.Source))
 }
 
+// CheckFolder returns a PermissionDenied error unless p may read and replace the files in a volume of a stack. That
+// takes the right to mount it, and to change each service that does.
+func (p Person) CheckFolder(snap *store.Snapshot, stack, volume string) error {
+	if err := p.Check(Deploy, stack); err != nil || p.May(Administer, "") {
+		return err
+	}
+
+	f := fence{snap: snap, stack: stack}
+	err := f.checkVolume(mount.Mount{Type: mount.TypeVolume, Source: volume})
+	if err == nil && len(f.listOtherWriters(volume)) > 0 && !f.stillMounts(volume, "") {
+		err = errTakenOver(volume)
+	}
+	if err != nil {
+		return denied("the files in volume %s need an admin: %s", volume, err)
+	}
+
+	for _, s := range snap.StackServices(stack) {
+		if slices.ContainsFunc(containerOf(&s.Spec).Mounts, func(m mount.Mount) bool { return m.Source == volume }) {
+			if err := p.CheckDataChange(snap, &s.Spec, volume); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // checkDataOwner protects the data that a removed stack has left, such as shop_eu_db from the operator of shop.
 func (f fence) checkDataOwner(volume string) error {
 	own := cluster.StackOwner(f.stack)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -29,7 +28,7 @@ func (v *View) bindToStayers(plan UndoPlan, bound map[string]string) (hasAdded b
 		for _, name := range plan.Stayed {
 			kept := &v.services[name].Spec.TaskTemplate
 			volume := dataverdict.FindContestedVolume(&back.Spec.TaskTemplate, kept)
-			if volume != "" && dataverdict.FindSeed(own, volume) == dataverdict.FindSeed(kept, volume) {
+			if volume != "" && dataverdict.AgreeOnVolume(own, kept, volume) {
 				bound[back.Name] = fmt.Sprintf("%s stays with %s, because both have their files in the volume %s.",
 					back.Name, name, volume)
 				hasAdded = true
@@ -56,9 +55,8 @@ func (v *View) bringFilesBack(t *Trouble, plan *UndoPlan) {
 		}
 
 		volume := dataverdict.FindReseededVolume(v.snap, s)
-		seed := dataverdict.FindSeed(&s.Spec.TaskTemplate, volume)
 		hasSeed := func(back *cluster.ServiceChange) bool {
-			return back.Spec != nil && dataverdict.FindSeed(&back.Spec.TaskTemplate, volume) == seed
+			return back.Spec != nil && dataverdict.AgreeOnVolume(&back.Spec.TaskTemplate, &s.Spec.TaskTemplate, volume)
 		}
 
 		switch {
@@ -87,9 +85,8 @@ func (v *View) keepsTaskOnNewFiles(t *Trouble, plan *UndoPlan, back *cluster.Ser
 	earlier := cluster.ShallowCopy(s)
 	earlier.Spec = *back.Spec
 	volume := dataverdict.FindReseededVolume(v.snap, earlier)
-	seed := dataverdict.FindSeed(&back.Spec.TaskTemplate, volume)
 	survives := func(task *cluster.Task) bool {
-		return status.IsRunning(v.snap, task) && dataverdict.FindSeed(&task.Spec, volume) == seed
+		return status.IsRunning(v.snap, task) && dataverdict.AgreeOnVolume(&task.Spec, &back.Spec.TaskTemplate, volume)
 	}
 
 	tasks := slices.Collect(v.snap.TasksByService(s.ID))
@@ -119,10 +116,9 @@ func (v *View) needsNewFiles(t *Trouble, plan *UndoPlan, s *cluster.Service) boo
 
 // RetriesWithItsFiles reports whether a service starts again after a failure, and then fills a seeded volume.
 func RetriesWithItsFiles(spec *swarm.ServiceSpec) bool {
-	policy, c := spec.TaskTemplate.RestartPolicy, spec.TaskTemplate.ContainerSpec
+	policy := spec.TaskTemplate.RestartPolicy
 	restarts := policy == nil || policy.Condition != swarm.RestartPolicyConditionNone
-	isSeeded := func(m mount.Mount) bool { return cluster.FilledFrom(m) != "" }
-	return restarts && c != nil && slices.ContainsFunc(c.Mounts, isSeeded)
+	return restarts && len(cluster.ListDeliveries(&spec.TaskTemplate)) > 0
 }
 
 // endRetries leaves a failed migration without tasks if it would start again, and bring the new files back each time.

@@ -292,7 +292,7 @@ func (d draft) makeMove(ctx context.Context, stack *cluster.Stack, move rollout.
 	s, _ := d.snapshot().ServiceByName(c.Name)
 	c.ID, c.Repeats, c.Spec.TaskTemplate = s.ID, false, cluster.CloneSpec(&s.Spec).TaskTemplate
 	if exists && r.IsStaged && c.Progress == cluster.ChangeWaits && c.Before == nil {
-		c.Before = rollout.SpecToRestore(old)
+		c.Before = stack.Project.WithLastingCopies(rollout.SpecToRestore(old))
 	}
 
 	// A move that only opens the gate has the spec that the service has already, and so is no update.

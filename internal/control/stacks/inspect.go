@@ -53,6 +53,7 @@ func InspectStack(
 	outcomes := markReplaced(listOutcomes(snap, stack))
 	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
 
+	out.Project = stack.Project
 	out.Maintenance = inspectMaintenance(snap, name)
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
 	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, measured.Reports, name),

@@ -70,7 +70,7 @@ var (
 		"This release removes %s before its callers are updated, since another service takes over the volume.",
 		"Keep the service's name, and give it the new name as a network alias."}
 	causeEarlyFiles = cause{"early-files",
-		"A migration shares a seeded volume with %s, where new files arrive before it has run.",
+		"A migration shares a ./ folder with %s, where new files arrive before it has run.",
 		"Add :ro to all mounts of that folder, and keep its data in a named volume."}
 	causeUncheckedPort = cause{"unchecked-port",
 		"Shoal does not check that %s can be reached.",

@@ -143,7 +143,8 @@ func shareNetwork(a, b *cluster.Service) bool {
 func (v *survey) checkSharedFiles(s *cluster.Service, awaited map[string]bool) {
 	for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
 		seedsIt := func(other *cluster.Service) bool {
-			return awaited[other.Spec.Name] && dataverdict.FindSeed(&other.Spec.TaskTemplate, m.Source) != ""
+			return awaited[other.Spec.Name] &&
+				dataverdict.SharesDelivery(&other.Spec.TaskTemplate, &s.Spec.TaskTemplate, m.Source)
 		}
 		if slices.ContainsFunc(v.services, seedsIt) {
 			v.add(causeEarlyFiles, s.Spec.Name, zeroDowntime)

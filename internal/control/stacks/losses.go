@@ -97,6 +97,7 @@ func (d draft) checkLosses(
 
 	found := append(losses.OmittedFiles(sub.OmittedFiles), losses.MissingFiles(sub.MissingFiles)...)
 	found = append(found, losses.AddedFiles(sub.AddedFiles)...)
+	found = append(found, sub.findOtherProjects(ctx, before)...)
 	found = append(found, losses.Compare(losses.Derive(had), losses.Derive(has))...)
 	for _, old := range before.StackServices(sub.stack) {
 		if spec, stays := specs[old.Spec.Name]; stays {

@@ -33,6 +33,14 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 	s, prepared := given.clone(), rehearsal.snapshot()
 	s.whyMigrate = s.findReasonToMigrate(before)
 
+	project := s.mergeProject(before)
+	if err := checkProjectSize(project); err != nil {
+		return nil, err
+	}
+	for i := range s.Services {
+		s.Services[i].Spec = *project.WithLastingCopies(&s.Services[i].Spec)
+	}
+
 	// All checks judge the specs that the services really get, so those are complete first.
 	merge, err := rehearsal.mergeKeptSettings(ctx, s, before)
 	if err != nil {

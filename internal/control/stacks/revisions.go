@@ -73,6 +73,7 @@ func putStack(tx *store.Tx, stack *cluster.Stack) {
 			LoopbackPorts:    stack.LoopbackPorts,
 			HandRestrictions: stack.HandRestrictions,
 			Former:           stack.Former,
+			Project:          keepProjectOfRemoved(tx.Snapshot, stack),
 		}
 	}
 

@@ -82,8 +82,8 @@ func (s *submission) noteSeededVolumes(snap *store.Snapshot, r *cluster.Rollout)
 
 	if len(names) > 0 {
 		s.report(check.UndoneChanges,
-			"In %s, the files that differ between the revisions go back too. What tasks have written to those "+
-				"files is set aside, except in databases.", text.List(names))
+			"In %s, the files that differ between the revisions go back too, except those that a container has written.",
+			text.List(names))
 	}
 }
 

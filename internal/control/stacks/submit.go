@@ -464,6 +464,7 @@ func (d draft) begin(
 		d.noteNoCheckpoint(stack, sub.noCheckpoint)
 	}
 
+	stack.Project = sub.mergeProject(d.snapshot())
 	d.recordInputs(sub, stack, inputs)
 	d.inheritDataMark(sub, stack)
 	d.resumeImageUpdates(sub, stack)

@@ -306,11 +306,13 @@ func (s *submission) mayStartWithout(name string, holders []operation.NodeVolume
 	return false
 }
 
-// planImportedVolume returns the ID of the one node on which a user has created a volume of the stack, or "".
+// planImportedVolume returns the ID of the one node on which a user or an upload has created a volume of the stack,
+// or "".
 func (s *submission) planImportedVolume(name string) string {
 	// What a task has created, and the swarm does not track, was forgotten on purpose or is one node's own.
 	holders := s.volumes.findHolders(func(v volume.Volume) bool {
-		return v.Name == name && v.Labels[cluster.LabelStack] == "" && v.Options["device"] == ""
+		isImported := v.Labels[cluster.LabelStack] == s.stack && v.Labels[cluster.LabelImported] != ""
+		return v.Name == name && (v.Labels[cluster.LabelStack] == "" || isImported) && v.Options["device"] == ""
 	})
 
 	switch len(holders) {

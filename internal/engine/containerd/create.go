@@ -180,14 +180,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	fillWarnings, err := e.fillVolumes(ctx, c, &s)
-	if err != nil {
-		undo()
-		return "", nil, err
-	}
-	warnings = append(warnings, fillWarnings...)
-
-	if err := e.handOverFolders(ctx, c, &s); err != nil {
+	if err := e.handOverCopies(ctx, c, &s); err != nil {
 		undo()
 		return "", nil, err
 	}

@@ -4,109 +4,241 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
+	c8dmount "github.com/containerd/containerd/v2/core/mount"
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/folder"
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/engine/refill"
 	"shoal.dev/shoal/internal/engine/rootfs"
+	"shoal.dev/shoal/internal/lib/filelist"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// labelFill marks the mount of a filled volume; see internal/cluster.
-const labelFill = "shoal.fill"
-
-// fillVolumes applies Fills of a new container's spec. It returns warnings about the files that were in the way.
-func (e *Engine) fillVolumes(ctx context.Context, c *ledger.Container, s *engine.Spec) (warnings []string, err error) {
-	for _, m := range c.Mounts {
-		if from := s.Fills[m.Destination]; from != "" {
-			found, err := e.fillVolume(ctx, c, m.Name, from)
-			if err != nil {
-				return nil, fmt.Errorf("fill volume %s: %w", m.Name, err)
-			}
-			warnings = append(warnings, found...)
-		}
+// UpdateFolder implements engine.Folders.
+func (e *Engine) UpdateFolder(ctx context.Context, name string, u engine.FolderUpdate) (warnings []string, err error) {
+	ctx = e.withNamespace(ctx)
+	c, unlock, err := e.ledger.Lock(ctx, name)
+	if err != nil {
+		return nil, err
 	}
-	return warnings, nil
+	defer unlock()
+
+	user, err := e.lookupNewUser(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+
+	options := folder.Options{IsDeploy: u.IsDeploy}
+	if slices.Contains(slices.Collect(maps.Values(u.Mounts)), true) {
+		options.User = user
+	}
+
+	var left []string
+	err = e.editFolder(u.Folder, func(f *folder.Folder) error {
+		if err := f.TakeCopies(ctx, nil, e.newCopyOpener(ctx), true); err != nil {
+			return err
+		}
+
+		for _, subpath := range slices.Sorted(maps.Keys(u.Deliveries)) { // a folder comes before its content
+			kept, err := e.deliver(ctx, f, c, subpath, u.Deliveries[subpath], options)
+			if err != nil {
+				return err
+			}
+			left = append(left, kept...)
+		}
+
+		for subpath, isWritten := range u.Mounts {
+			owner := filelist.Owner{}
+			if isWritten {
+				owner = user
+			}
+			if err := f.Prepare(ctx, subpath, owner); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+
+	if len(left) > 0 {
+		warnings = []string{fmt.Sprintf("the volume %s keeps its own %s, which differs from this revision: "+
+			"see 'shoal files status'", u.Volume, text.ListSome(left, 3))}
+	}
+	return warnings, err
 }
 
-// handOverFolders applies Owned of a new container's spec.
-func (e *Engine) handOverFolders(ctx context.Context, c *ledger.Container, s *engine.Spec) error {
-	if len(s.Owned) == 0 || c.Config.User == "" {
+// deliver brings the changes of the image that c mounts at target into a folder.
+func (e *Engine) deliver(
+	ctx context.Context, f *folder.Folder, c *ledger.Container, subpath, target string, o folder.Options,
+) (left []string, _ error) {
+	i := slices.IndexFunc(c.Mounts, func(m container.MountPoint) bool {
+		return m.Type == mount.TypeImage && m.Destination == target
+	})
+	if i < 0 || c.Subpaths[target] == "" {
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "no files are mounted at %s: deploy again", target)
+	}
+
+	withImage := func(use func(dir, top string) error) error {
+		return e.withMountedImage(ctx, c, i, func(top string) error {
+			return use(top+wholeImageSuffix, c.Subpaths[target])
+		})
+	}
+	return f.Deliver(ctx, folder.Source{Version: c.Mounts[i].Source, Subpath: subpath, Mount: withImage}, o)
+}
+
+// editFolder calls edit with a folder, for one caller at a time.
+func (e *Engine) editFolder(ref engine.Folder, edit func(*folder.Folder) error) error {
+	var mounted []string
+	for _, c := range e.ledger.All() {
+		for _, m := range c.Mounts {
+			if m.Type == mount.TypeVolume && m.Name == ref.Volume {
+				mounted = append(mounted, c.Subpaths[m.Destination])
+			}
+		}
+	}
+
+	return e.volumes.Edit(ref.Volume, func(dir string) error {
+		return useFolder(ref, dir, func(f *folder.Folder) error {
+			f.Mounted = mounted
+			return edit(f)
+		})
+	})
+}
+
+// readFolder calls read with a folder. It holds up neither a container's start nor a move, however long it takes.
+func (e *Engine) readFolder(ref engine.Folder, read func(*folder.Folder) error) error {
+	var dir string
+	if err := e.volumes.Edit(ref.Volume, func(found string) error { dir = found; return nil }); err != nil {
+		return err
+	}
+	return useFolder(ref, dir, read)
+}
+
+func useFolder(ref engine.Folder, dir string, use func(*folder.Folder) error) error {
+	f, err := folder.Open(dir, ref.IsBare)
+	if err == nil {
+		defer f.Close()
+		err = use(f)
+	}
+
+	switch {
+	case errors.Is(err, folder.ErrInvalid), errors.Is(err, folder.ErrConflict), errors.Is(err, folder.ErrInUse):
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: %s", ref.Volume, err)
+	case err != nil:
+		return fmt.Errorf("volume %s: %w", ref.Volume, err)
+	}
+	return nil
+}
+
+// InspectFolder implements engine.Folders.
+func (e *Engine) InspectFolder(ctx context.Context, ref engine.Folder, q filelist.Query) (s filelist.State, err error) {
+	err = e.readFolder(ref, func(f *folder.Folder) error {
+		s, err = f.Answer(ctx, q)
+		return err
+	})
+	return s, err
+}
+
+// UploadToFolder implements engine.Folders.
+func (e *Engine) UploadToFolder(ctx context.Context, ref engine.Folder, archive io.Reader) error {
+	return e.readFolder(ref, func(f *folder.Folder) error { return f.Receive(ctx, archive) })
+}
+
+// PushToFolder implements engine.Folders.
+func (e *Engine) PushToFolder(ctx context.Context, ref engine.Folder, d filelist.Delivery) error {
+	return e.editFolder(ref, func(f *folder.Folder) error { return f.Push(ctx, d) })
+}
+
+// PullFromFolder implements engine.Folders.
+func (e *Engine) PullFromFolder(ctx context.Context, ref engine.Folder, q filelist.Query, archive io.Writer) error {
+	return e.readFolder(ref, func(f *folder.Folder) error { return f.Send(ctx, archive, q.Lists, q.IsOfSetAside) })
+}
+
+// TakeCopies implements engine.Folders.
+func (e *Engine) TakeCopies(ctx context.Context, ref engine.Folder, copies []filelist.Copy) error {
+	ctx = e.withNamespace(ctx)
+	return e.editFolder(ref, func(f *folder.Folder) error {
+		return f.TakeCopies(ctx, copies, e.newCopyOpener(ctx), false)
+	})
+}
+
+// newCopyOpener returns a function that mounts the copy of the service's container which has started last.
+func (e *Engine) newCopyOpener(ctx context.Context) folder.CopyOpener {
+	return func(wanted filelist.Copy, use func(folder.CopyView) error) error {
+		var last *ledger.Container
+		var index int
+		for _, c := range e.ledger.All() {
+			i := slices.IndexFunc(c.Mounts, func(m container.MountPoint) bool {
+				return m.Type == mount.TypeImage && m.RW && m.Source == wanted.Image
+			})
+			hasCopy := i >= 0 && !c.State.StartedAt.IsZero() &&
+				c.Config.Labels["com.docker.swarm.service.name"] == wanted.Service
+			if hasCopy && (last == nil || c.State.StartedAt.After(last.State.StartedAt)) {
+				last, index = c, i
+			}
+		}
+		if last == nil {
+			return nil
+		}
+
+		layers, err := e.snapshots.Mounts(ctx, imageSnapshotKey(last.ID, index))
+		if err != nil {
+			return err
+		}
+
+		dirs := layerDirs(layers) // the container's own, and the one layer that such an image has
+		return c8dmount.WithReadonlyTempMount(ctx, layers, func(dir string) error {
+			return use(folder.CopyView{
+				Image:     dirs[len(dirs)-1],
+				Dir:       dir,
+				Top:       last.Subpaths[last.Mounts[index].Destination],
+				IsRunning: last.State.Status != container.StateExited,
+			})
+		})
+	}
+}
+
+// handOverCopies applies Owned of a new container's spec.
+func (e *Engine) handOverCopies(ctx context.Context, c *ledger.Container, s *engine.Spec) error {
+	if len(s.Owned) == 0 {
 		return nil
 	}
 
-	owner, err := e.lookupNewUser(ctx, c)
-	if errdefs.IsInvalidArgument(err) { // the start reports an unknown user
-		return nil
-	}
-	if err != nil || owner.UID == 0 {
+	user, err := e.lookupNewUser(ctx, c)
+	if err != nil || user.UID == 0 {
 		return err
 	}
 
 	for i, m := range c.Mounts {
-		if slices.Contains(s.Owned, m.Destination) {
-			if err := e.handOver(ctx, c, i, owner, s.Fills[m.Destination] != ""); err != nil {
-				return fmt.Errorf("give %s to user %s: %w", m.Destination, c.Config.User, err)
-			}
+		if !slices.Contains(s.Owned, m.Destination) {
+			continue
+		}
+
+		err := e.withMountedImage(ctx, c, i, func(top string) error {
+			return folder.HandOverCopy(ctx, filepath.Dir(top), filepath.Base(top), user, m.RW)
+		})
+		if err != nil {
+			return fmt.Errorf("give %s to user %s: %w", m.Destination, c.Config.User, err)
 		}
 	}
 	return nil
 }
 
-// fillVolume brings the changes of the image that c mounts at from into a volume.
-func (e *Engine) fillVolume(ctx context.Context, c *ledger.Container, name, from string) ([]string, error) {
-	i := slices.IndexFunc(c.Mounts, func(m container.MountPoint) bool {
-		return m.Type == mount.TypeImage && m.Destination == from
-	})
-	if i < 0 {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "no image is mounted at %s: deploy the stack again", from)
+// lookupNewUser returns the user of a container that has not started. It is zero for root, and for an unknown user,
+// whom the start reports.
+func (e *Engine) lookupNewUser(ctx context.Context, c *ledger.Container) (user filelist.Owner, err error) {
+	if c.Config.User == "" {
+		return user, nil
 	}
 
-	var warnings []string
-	err := e.withMountedImage(ctx, c, i, func(source string) error {
-		note := refill.ReadNote(source + wholeImageSuffix)
-		return e.volumes.Edit(name, func(dir string) error {
-			report, err := refill.Apply(ctx, dir, source, c.Mounts[i].Source, note)
-			warnings = describeFill(name, dir, report)
-			return err
-		})
-	})
-	return warnings, err
-}
-
-// describeFill returns a warning for each kind of file in the report about the volume at dir.
-func describeFill(volume, dir string, report refill.Report) (warnings []string) {
-	add := func(paths []string, outcome string) {
-		var names []string
-		for _, p := range paths {
-			names = append(names, strings.TrimPrefix(p, refill.Subpath+"/"))
-		}
-		if len(names) > 0 {
-			warnings = append(warnings, fmt.Sprintf("the volume %s "+outcome, volume, text.ListSome(names, 3)))
-		}
-	}
-
-	add(report.SetAside, "has your %s in place of what tasks had written, which returns if you undo your change")
-	if len(warnings) > 0 {
-		warnings[0] += ", and is in " + filepath.Join(dir, refill.AsideFolder)
-	}
-	add(report.Returned, "has %s again as tasks had written it, before a deploy replaced it")
-	add(report.Kept, "keeps its own %s, which may hold data: your change or deletion was not applied")
-	if len(report.Kept) > 0 {
-		warnings[len(warnings)-1] += " in " + filepath.Join(dir, refill.Subpath)
-	}
-	return warnings
-}
-
-func (e *Engine) lookupNewUser(ctx context.Context, c *ledger.Container) (owner *rootfs.Owner, err error) {
 	err = e.readNewRootfs(ctx, c, func(dir string) error {
 		top, err := os.Open(dir)
 		if err != nil {
@@ -116,33 +248,16 @@ func (e *Engine) lookupNewUser(ctx context.Context, c *ledger.Container) (owner 
 		root := rootfs.New(top)
 		defer root.Close()
 
-		owner, err = lookupUser(root, c.Config.User)
+		owner, err := lookupUser(root, c.Config.User)
+		if err == nil && owner.UID != 0 {
+			user = filelist.Owner{UID: owner.UID, GID: owner.GID}
+		}
 		return err
 	})
-	return owner, err
-}
-
-// handOver gives c.Mounts[i] to owner, if it is root's. In a volume that only containers fill, they have chosen the
-// owners below the top.
-func (e *Engine) handOver(ctx context.Context, c *ledger.Container, i int, owner *rootfs.Owner, isFilled bool) error {
-	switch m := c.Mounts[i]; {
-	case m.Type == mount.TypeImage:
-		return e.withMountedImage(ctx, c, i, func(top string) error {
-			if !m.RW {
-				return refill.HandOverPrivate(ctx, filepath.Dir(top), filepath.Base(top), owner.UID, owner.GID)
-			}
-			return refill.HandOver(ctx, filepath.Dir(top), filepath.Base(top), owner.UID, owner.GID)
-		})
-	case isFilled:
-		return e.volumes.Edit(m.Name, func(dir string) error {
-			return refill.HandOver(ctx, dir, refill.Subpath, owner.UID, owner.GID)
-		})
-	default:
-		if info, err := os.Stat(m.Source); err != nil || !refill.BelongsToRoot(info) {
-			return err
-		}
-		return os.Chown(m.Source, owner.UID, owner.GID)
+	if errdefs.IsInvalidArgument(err) {
+		return user, nil
 	}
+	return user, err
 }
 
 // withMountedImage calls f with the path of the image that c.Mounts[i] is going to show.

@@ -113,15 +113,13 @@ func (e *Engine) mountImage(ctx context.Context, c *ledger.Container, i int) (cl
 	return func() error { return errors.Join(unmountSubpath(), unmount()) }, nil
 }
 
-// createMountPoints creates the mount points that lie below c's read-only image mounts and filled volumes, which the
+// createMountPoints creates the mount points that lie below c's read-only image mounts and lasting folders, which the
 // runtime cannot do. If one cannot be created, the runtime fails and names it.
 func (e *Engine) createMountPoints(c *ledger.Container, all []specs.Mount) {
 	for i, image := range c.Mounts {
-		isFilled := image.Type == mounttypes.TypeVolume && slices.ContainsFunc(c.HostConfig.Mounts,
-			func(m mounttypes.Mount) bool {
-				return m.Source == image.Name && m.VolumeOptions != nil && m.VolumeOptions.Labels[labelFill] != ""
-			})
-		if image.Type != mounttypes.TypeImage && !isFilled || image.RW {
+		isFolder := image.Type == mounttypes.TypeVolume && slices.ContainsFunc(c.HostConfig.Mounts,
+			func(m mounttypes.Mount) bool { return m.Source == image.Name && volume.IsFolderMount(m) })
+		if (image.Type != mounttypes.TypeImage && !isFolder) || image.RW {
 			continue
 		}
 

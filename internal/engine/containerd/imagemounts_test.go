@@ -3,6 +3,7 @@ package containerd
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -120,6 +121,17 @@ func TestMountedImagesMoveWithTheFiles(t *testing.T) {
 	for _, path := range []string{"/new", "/img/new"} {
 		if stat, err := fx.engine.StatFile(ctx, id, path); err != nil || stat.Size != 1 {
 			t.Errorf("%s: got %+v, %v; want a file of one byte", path, stat, err)
+		}
+	}
+}
+
+func TestHasOwnFiles(t *testing.T) {
+	fx, began := sharedFixture(t), time.Now()
+	id, _, _ := fx.runShell(t, "busybox:test", "echo 1 >/pid", &container.HostConfig{})
+
+	for readyAt, want := range map[time.Time]bool{began.Add(-time.Second): true, time.Now(): false} {
+		if got, err := fx.engine.HasOwnFiles(t.Context(), id, readyAt); got != want || err != nil {
+			t.Errorf("ready %s after the creation: got %t, %v; want %t", readyAt.Sub(began), got, err, want)
 		}
 	}
 }

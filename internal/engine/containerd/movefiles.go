@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
@@ -47,6 +49,36 @@ func (e *Engine) MoveFiles(ctx context.Context, from, to string, o engine.MoveOp
 			return e.moveLayers(ctx, from, to)
 		},
 	})
+}
+
+// HasOwnFiles implements engine.Engine.
+func (e *Engine) HasOwnFiles(ctx context.Context, name string, readyAt time.Time) (found bool, _ error) {
+	c, err := e.ledger.Find(name)
+	if err != nil {
+		return false, err
+	}
+
+	mounts, err := e.snapshots.Mounts(e.withNamespace(ctx), c.ID)
+	if err != nil {
+		return false, err
+	}
+
+	// The program may write before the engine has noted its start, but not before its container was created.
+	err = filepath.WalkDir(layerDirs(mounts)[0], func(_ string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return context.Cause(ctx) // a folder that cannot be read is gone by now
+		}
+
+		if info, err := entry.Info(); err == nil && info.Size() > 0 {
+			changed := time.Unix(info.Sys().(*syscall.Stat_t).Ctim.Unix())
+			found = changed.Before(c.Created) || changed.After(readyAt)
+			if found {
+				return fs.SkipAll
+			}
+		}
+		return nil
+	})
+	return found, err
 }
 
 // moveLayers moves the layers of the writable image mounts, and last the root file system's, which stands for all.

@@ -52,7 +52,7 @@ func (e *Engine) DescribeImage(_ context.Context, ref string) (*engine.StoredIma
 }
 
 // ImportFiles implements engine.ImageArchives.
-func (e *Engine) ImportFiles(_ context.Context, r io.Reader, owner string) (string, error) {
+func (e *Engine) ImportFiles(_ context.Context, r io.Reader, owner, _ string) (string, error) {
 	id, err := digest.FromReader(io.MultiReader(strings.NewReader(owner), r))
 	if err != nil {
 		return "", ledger.Errorf(errdefs.ErrInvalidArgument, "cannot import: %s", err)

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/containerd/errdefs"
@@ -68,7 +67,7 @@ func (l *Ledger) MoveFiles(ctx context.Context, from, to string, hooks LayerHook
 		return Errorf(errdefs.ErrConflict, "container %.12s is still running", source.ID)
 	case target.Active(), hasOwnFiles:
 		return Errorf(errdefs.ErrConflict, "container %.12s has already been started", target.ID)
-	case !haveSameImages(source, target):
+	case source.ImageID != target.ImageID:
 		return Errorf(errdefs.ErrConflict, "containers %.12s and %.12s have different images", source.ID, target.ID)
 	}
 
@@ -92,9 +91,4 @@ func (l *Ledger) findFiles(name string, hooks LayerHooks) (*Container, error) {
 		}
 	}
 	return nil, Errorf(errdefs.ErrNotFound, "no container has the files of container %.12s", name)
-}
-
-func haveSameImages(a, b *Container) bool {
-	sorted := func(ids []string) []string { return slices.Sorted(slices.Values(ids)) }
-	return a.ImageID == b.ImageID && slices.Equal(sorted(a.MountedImages), sorted(b.MountedImages))
 }

@@ -1,12 +1,15 @@
 package volume
 
 import (
+	"cmp"
 	"strings"
 
-	"shoal.dev/shoal/internal/engine/refill"
+	"github.com/moby/moby/api/types/mount"
+
+	"shoal.dev/shoal/internal/engine/folder"
 )
 
-// A deploy sets these labels on the volumes of a stack, and on the seeded ones among them.
+// A deploy sets these labels on the volumes of a stack, and on those that get the project's files.
 const (
 	labelStack = "com.docker.stack.namespace"
 	labelFill  = "shoal.fill"
@@ -24,7 +27,13 @@ func (s *Store) isProjectFolder(e *entry) bool {
 		return true
 	}
 
-	// A seeded volume lacks the label if another mount has created it. Its name may also be that of a named volume.
+	// The volume lacks the label if another mount has created it. Its name may also be that of a named volume.
 	return strings.HasPrefix(e.Name, stack+"_files") && s.dir != "" && !e.mayHaveBacking() &&
-		refill.IsSeeded(s.dataDir(e.Name))
+		folder.HasRecord(s.dataDir(e.Name))
+}
+
+// IsFolderMount reports whether a deploy has made a volume's mount of a relative bind.
+func IsFolderMount(m mount.Mount) bool {
+	labels := cmp.Or(m.VolumeOptions, &mount.VolumeOptions{}).Labels
+	return labels[labelFill] != "" || strings.HasPrefix(m.Source, labels[labelStack]+"_bind-")
 }

@@ -282,7 +282,8 @@ func isEmpty(dir string) (bool, error) {
 	return false, err
 }
 
-// Edit calls edit with the folder of a volume that is no mount of another file system, for one caller at a time.
+// Edit calls edit with the folder of a volume that is no mount of another file system, for one caller at a time. It
+// returns Unavailable while no container could start with the volume.
 func (s *Store) Edit(name string, edit func(dir string) error) error {
 	e, err := s.find(name)
 	if err != nil {
@@ -294,6 +295,9 @@ func (s *Store) Edit(name string, edit func(dir string) error) error {
 
 	if e.hasBacking() {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s has driver options: remove it, or mount it by name", name)
+	}
+	if err := s.admit(e); err != nil {
+		return err
 	}
 	return edit(s.dataDir(name))
 }

@@ -28,7 +28,7 @@ type imageDisk struct {
 
 // addBuiltImage stores the result of a build, and returns its ID.
 func (d imageDisk) addBuiltImage(ctx context.Context, content io.Reader, owner string) (string, error) {
-	id, err := d.ImportFiles(ctx, content, owner)
+	id, err := d.ImportFiles(ctx, content, owner, "")
 	d.built.Store(id, true)
 	return id, err
 }
@@ -50,11 +50,11 @@ func (d imageDisk) DescribeImage(ctx context.Context, ref string) (*engine.Store
 // is apart from their engines.
 func (w *world) importFiles(ctx context.Context, e engine.ImageArchives, archive []byte, owner string) (string, error) {
 	for _, h := range w.hosts {
-		if _, err := h.images.ImportFiles(ctx, bytes.NewReader(archive), owner); err != nil {
+		if _, err := h.images.ImportFiles(ctx, bytes.NewReader(archive), owner, ""); err != nil {
 			return "", err
 		}
 	}
-	return e.ImportFiles(ctx, bytes.NewReader(archive), owner)
+	return e.ImportFiles(ctx, bytes.NewReader(archive), owner, "")
 }
 
 // KeepImage stands in for the transfer between nodes: it succeeds if a daemon that keeps the image runs throughout.

@@ -48,7 +48,7 @@ func (e quotingEngine) Create(ctx context.Context, s engine.Spec) (string, []str
 	return e.Engine.Create(ctx, s)
 }
 
-func (e quotingEngine) ImportFiles(ctx context.Context, r io.Reader, owner string) (string, error) {
+func (e quotingEngine) ImportFiles(ctx context.Context, r io.Reader, owner, _ string) (string, error) {
 	archive, err := io.ReadAll(r)
 	if err != nil {
 		return "", err

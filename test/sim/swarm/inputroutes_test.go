@@ -46,6 +46,11 @@ var routesWithoutRow = map[string]string{
 		POST …/services/{id}/run, POST …/services/{id}/rebalance, POST …/services/{id}/promote, POST …/alerts/silences,
 		POST …/stacks/{id}/sleep, POST …/stacks/{id}/wake, POST …/stacks/{id}/operations,
 		POST …/stacks/{id}/protection, POST …/stacks/{id}/maintenance, POST /networks/create, POST …/unlock`,
+	"it decides only a volume's data, as containers do, and is refused while an admin-only service mounts that": `
+		POST …/stacks/{id}/folder/upload, POST …/stacks/{id}/folder/push, POST …/stacks/{id}/folder/copies,
+		POST …/stacks/{id}/ignored-files`,
+	"it only reads": `
+		POST …/stacks/{id}/folder/node, POST …/stacks/{id}/folder/state, POST …/stacks/{id}/folder/pull`,
 	"it only removes": `
 		DELETE …/previews/{id}, DELETE /services/{id}, DELETE /secrets/{id}, DELETE /configs/{id}, DELETE /networks/{id},
 		DELETE …/alerts/silences/{id}, DELETE …/dryruns/{id}, DELETE …/commands/{id}, DELETE …/follows/{id}`,

@@ -188,7 +188,7 @@ func (e appEngine) Measure(ctx context.Context, name string) (usage.Counters, er
 }
 
 // ImportFiles notes the version of the code in an uploaded folder.
-func (e appEngine) ImportFiles(ctx context.Context, r io.Reader, owner string) (string, error) {
+func (e appEngine) ImportFiles(ctx context.Context, r io.Reader, owner, _ string) (string, error) {
 	archive, err := io.ReadAll(r)
 	if err != nil {
 		return "", err

@@ -58,7 +58,7 @@ var (
 	// switchingCommands end with another swarm as the current context, which is the one that their advice is for.
 	switchingCommands = []string{"up", "context", "cloud create"}
 	// projectGroups are the top-level commands whose output may advise a command that reads a project's files.
-	projectGroups = []string{"deploy", "compose", "stack", "status", "env"}
+	projectGroups = []string{"deploy", "compose", "stack", "status", "env", "files"}
 	// messageGroups are the other top-level commands whose output has advice. That of the rest belongs to containers
 	// and images, or is the manual.
 	messageGroups = []string{

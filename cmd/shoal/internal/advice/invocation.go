@@ -66,7 +66,7 @@ func (in *Invocation) SetDeployed(stack string, isProtected bool, find func(isNa
 // meant for a certain machine, and this client's --context could send them to the wrong one.
 const swarmCommands = `deploy|compose|stack|status|env|service|secret|config|network|volume|backup|image|node|edge|` +
 	`dns|alert|policy|registry|token|console|ports|unlock|upgrade|takeover|cloud|exec|tag|top|logs|unpause|--node|` +
-	`swarm\s+(?:health|finish-upgrade|rotate-keys|join-token)`
+	`files|cp|swarm\s+(?:health|finish-upgrade|rotate-keys|join-token)`
 
 var (
 	// commandStart matches up to the first word of an advised command, which a line break may precede.
@@ -204,6 +204,10 @@ func (in *Invocation) chooseFlags(words []string) (depth int, flags []string) {
 		return 1, in.findProject(words).askForFiles().listFlags()
 	case words[0] == "compose":
 		return 1, in.findProject(words).listFlags()
+	case words[0] == "files" && len(words) > 1:
+		p := in.findProject(words).askForFiles()
+		p.Profiles = nil // it reads the services of all profiles
+		return 2, p.listFlags()
 	case words[0] == "env" && len(words) > 1 && !has("--all-stacks", "-p"):
 		p := in.findProject(words)
 		return 2, Project{Name: p.Name, Files: p.Files}.listFlags()

@@ -3,9 +3,11 @@ package deploy
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"path"
 	"path/filepath"
 	"slices"
@@ -14,49 +16,86 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
+	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/filelist"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
-// planCopies chooses what becomes of the relative binds of the services. It sends nothing.
-func (p Project) planCopies(ctx context.Context) (binds []files.Choice, err error) {
-	stack := p.describeBinds()
-	if len(stack.Binds) == 0 {
-		return nil, nil
-	}
+// projectFiles is what becomes of a project's relative binds.
+type projectFiles struct {
+	stack   files.Stack
+	choices []files.Choice
+	folders []*files.Folder
+	// remembered is nil for a stack that has never had such a bind.
+	remembered *cluster.Project
+}
+
+// planFiles chooses what becomes of the relative binds of the services. It sends nothing.
+func (p Project) planFiles(ctx context.Context) (planned projectFiles, err error) {
+	planned.stack = p.describeBinds()
 	if !p.opts.Compose.IsComposeMode {
-		return nil, files.CheckBindsKept(stack)
+		return planned, files.CheckBindsKept(planned.stack)
 	}
 
-	var volumes []cluster.VolumeStatus
-	_, err = daemon.DoJSON(ctx, p.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, &volumes)
-	if err != nil {
-		return nil, err
-	}
-	for _, v := range volumes {
-		stack.Volumes = append(stack.Volumes, v.Name)
+	if len(planned.stack.Binds) > 0 {
+		volumes := &planned.stack.Volumes
+		_, err = daemon.DoJSON(ctx, p.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, volumes)
+		if err != nil {
+			return planned, err
+		}
+
+		server := files.Sync{Sender: &files.Sender{Cli: p.cli.Cli, Stack: planned.stack}}
+		planned.stack.HasWrites = server.HasWrites
+		planned.choices, planned.folders = files.Plan(ctx, planned.stack)
 	}
 
-	images, err := source.ListImages(ctx, p.cli, stack.Name)
-	stack.HasSource = func(image, hash string) bool {
-		found := images.Find(stack.Name, hash, image, nil)
-		return found != nil && found.ID == cluster.SwarmImageID(image)
+	planned.remembered = p.describeProject(planned)
+	if len(p.opts.Services) > 0 || p.opts.onlyListsFiles {
+		return planned, nil // checkSelection reports the binds that count
 	}
-	if err != nil {
-		return nil, err
+	return planned, reportBinds(ctx, p.out, p.opts, planned.choices)
+}
+
+// describeProject returns what the stack is to remember of its ./ mounts, apart from the origin.
+func (p Project) describeProject(planned projectFiles) *cluster.Project {
+	before, binds := p.before.State.Project, slices.Concat(p.stack.Binds(), p.stack.BindsInPlace())
+	if len(binds)+len(before.Mounted) == 0 {
+		return nil
 	}
 
-	binds, _ = files.Plan(ctx, stack) // each choice has its own error
-	if len(p.opts.Services) > 0 {
-		return binds, nil // checkSelection reports the binds that count
+	project := &cluster.Project{Host: before.Host, Dir: planned.stack.Dir, DirID: before.DirID}
+	project.BindsOn = p.opts.Compose.BindsOn
+	if !p.opts.HasNoFolder {
+		project.DirID = source.IdentifyFolder(p.stack.Dir())
+		project.Host, _ = os.Hostname() // without one, all clients count as one
 	}
-	return binds, reportBinds(ctx, p.out, p.opts, binds)
+
+	var signed []string
+	for _, b := range binds {
+		project.Mounted = append(project.Mounted, b.Source)
+		signed = append(signed, b.Service+" "+b.Source+" "+b.Target)
+	}
+	for service, spec := range planned.stack.Specs {
+		if image := cluster.ImageOf(&spec); !cluster.IsSwarmImage(image) { // a built one is named after the stack
+			service += " " + cluster.Repository(image)
+		}
+		signed = append(signed, service)
+	}
+
+	slices.Sort(signed)
+	slices.Sort(project.Mounted)
+	project.Signature = fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.Join(signed, "\n"))))
+	project.Mounted, project.Folders = slices.Compact(project.Mounted), files.DescribeFolders(planned.folders)
+	return project
 }
 
 // checkSelection reports the errors and warnings that had to wait until a deploy of some services had chosen them.
@@ -70,19 +109,26 @@ func (p Project) checkSelection(ctx context.Context, chosen []string) error {
 	if err := p.stack.CheckServices(chosen, p.out.Err()); err != nil {
 		return err
 	}
-	return reportBinds(ctx, p.out, p.opts, p.binds)
+	return reportBinds(ctx, p.out, p.opts, p.files.choices)
 }
 
 // reportBinds prints the warnings about binds, and returns their errors.
 func reportBinds(ctx context.Context, out *output.Printer, opts Options, binds []files.Choice) error {
-	var errs []error
+	// Services with one source have the same to be told.
 	isTold := map[string]bool{}
+	isNews := func(service, message string) bool {
+		_, rest, _ := strings.Cut(message, "service "+service+": ")
+		defer func() { isTold[rest] = true }()
+		return !isTold[rest]
+	}
+
+	var errs []error
 	for _, c := range binds {
-		errs = append(errs, c.Err)
+		if c.Err != nil && isNews(c.Bind.Service, c.Err.Error()) {
+			errs = append(errs, c.Err)
+		}
 		for _, warning := range c.Warnings {
-			// Services with one source have the same to be told.
-			if _, text, _ := strings.Cut(warning, "service "+c.Bind.Service+": "); !isTold[text] {
-				isTold[text] = true
+			if isNews(c.Bind.Service, warning) {
 				fmt.Fprintln(out.Err(), progress.Wrap(warning, "  "))
 			}
 		}
@@ -102,92 +148,155 @@ func reportBinds(ctx context.Context, out *output.Printer, opts Options, binds [
 
 func (p Project) describeBinds() files.Stack {
 	stack := files.Stack{
-		Name:        p.stack.Name,
-		Binds:       p.stack.Binds(),
-		Containers:  map[string]swarm.ContainerSpec{},
-		Deployed:    map[string][]mount.Mount{},
-		SecretFiles: p.stack.SecretFiles(),
-		Withheld:    withheldFiles(p.opts, p.stack),
-		HasNoFolder: p.opts.HasNoFolder,
-		IsCheckout:  p.opts.Commit != nil,
+		Name:          p.stack.Name,
+		Dir:           p.before.State.Project.Dir,
+		Binds:         p.stack.Binds(),
+		InactiveBinds: p.stack.InactiveBinds(),
+		Specs:         map[string]swarm.ServiceSpec{},
+		Deployed:      map[string][]mount.Mount{},
+		Before:        p.before.State.Project,
+		SecretFiles:   p.stack.SecretFiles(),
+		Withheld:      withheldFiles(p.opts, p.stack),
+		HasNoFolder:   p.opts.HasNoFolder,
+		IsCheckout:    p.opts.Commit != nil,
+		IsOnServer:    p.opts.hasOwnFolder() && p.opts.preview().ID == "" && usesOwnSocket(p.cli),
+		AllowsData:    slices.Contains(p.opts.Allow, shoalapi.AllowData),
+		Ask:           p.askAboutBind,
+		Progress:      p.out.Printer,
+	}
 
-		AllowsUntracked: slices.Contains(p.opts.Allow, files.AllowUntracked),
-		Spread:          map[string]string{},
-		NotCode:         map[string]bool{},
-		Built:           map[string]bool{},
+	switch {
+	case slices.Contains(p.opts.Allow, AllowUntracked):
+		stack.SendsIgnored = new(true)
+	case p.opts.SkipsUntracked:
+		stack.SendsIgnored = new(false)
 	}
 
 	composeFile := ""
 	if !stack.HasNoFolder {
-		composeFile = p.opts.Compose.Files[0]
+		composeFile, stack.Dir = p.opts.Compose.Files[0], filepath.ToSlash(p.stack.Dir())
 	}
 	stack.Permissions = files.NewPermissions(p.stack.Permissions(), composeFile, stack.IsCheckout)
 
 	prefix := p.stack.Name + "_"
 	for _, spec := range p.stack.Services {
-		name := strings.TrimPrefix(spec.Name, prefix)
-		stack.Containers[name] = *spec.TaskTemplate.ContainerSpec
-		stack.Spread[name] = files.ExplainSpread(&spec)
-	}
-	for _, b := range p.stack.Builds() {
-		stack.Built[b.Service] = true
-	}
-	for _, bind := range stack.Binds {
-		stack.NotCode[bind.Source] = !slices.ContainsFunc(p.stack.Builds(), func(b *compose.Build) bool {
-			below, err := filepath.Rel(bind.Path, b.Context)
-			return b.Service == bind.Service && err == nil && filepath.IsLocal(below)
-		})
+		stack.Specs[strings.TrimPrefix(spec.Name, prefix)] = *cluster.CloneSpec(&spec)
 	}
 	for name, s := range p.before.Services {
 		c := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
 		stack.Deployed[strings.TrimPrefix(name, prefix)] = c.Mounts
 	}
-
 	return stack
 }
 
-// sendCopies gives the swarm the copies that it lacks, and replaces the binds in the services.
-func (p Project) sendCopies(ctx context.Context) error {
-	sender := files.Sender{
-		Cli:      p.cli,
-		Stack:    p.describeBinds(),
-		Progress: p.out.Printer,
-		IsDryRun: p.isDryRun,
+// askAboutBind is [files.Stack.Ask].
+func (p Project) askAboutBind(ctx context.Context, service, question string) (bool, error) {
+	chosen, _ := chooseServices(p.opts, p.stack, p.before) // selectServices reports the error
+	isLeftOut := len(p.opts.Services) > 0 && !slices.Contains(chosen, service)
+	if p.opts.Ask == nil || p.isDryRun || p.opts.onlyListsFiles || isLeftOut {
+		return false, files.ErrNotAsked
 	}
-	if err := sender.Complete(ctx, p.binds); err != nil {
+	return p.opts.Ask(ctx, progress.Wrap(question, "  "))
+}
+
+func (p Project) newSender(ctx context.Context) (*files.Sender, error) {
+	sender := files.Sender{Cli: p.cli.Cli, Stack: p.files.stack, IsDryRun: p.isDryRun}
+	return files.NewSender(ctx, sender, p.files.choices)
+}
+
+// maxListedConflicts is how many files a refusal names.
+const maxListedConflicts = 8
+
+// checkFolders returns an error if the project's files would undo a container's work.
+func (p Project) checkFolders(ctx context.Context, sender *files.Sender) error {
+	conflicts, err := sender.Check(ctx, p.files.choices)
+	if err != nil || len(conflicts) == 0 {
 		return err
 	}
 
-	for _, c := range p.binds {
-		p.explainBind(c, sender.Stack.IsNew(c))
-		p.stack.Edit(c.Bind.Service, func(spec *swarm.ServiceSpec) {
-			mounts := spec.TaskTemplate.ContainerSpec.Mounts
-			isTarget := func(m mount.Mount) bool { return path.Clean(m.Target) == path.Clean(c.Mount.Target) }
-			if i := slices.IndexFunc(mounts, isTarget); i >= 0 {
-				mounts[i] = c.Mount
-			}
+	var lines, paths []string
+	for _, c := range conflicts[:min(len(conflicts), maxListedConflicts)] {
+		lines = append(lines, progress.Wrap("  "+text.Printable(c.String()), "    "))
+	}
+	if more := len(conflicts) - len(lines); more > 0 {
+		lines = append(lines, fmt.Sprintf("  and %d more, which 'shoal files status' lists", more))
+	}
 
-			isFilling := func(m mount.Mount) bool { return m.Target == c.Filling.Target }
-			if c.Filling != nil && !slices.ContainsFunc(mounts, isFilling) {
-				spec.TaskTemplate.ContainerSpec.Mounts = append(mounts, *c.Filling)
+	// Many files are best settled by their folders.
+	for _, c := range conflicts {
+		if len(conflicts) > maxListedConflicts {
+			c.Path = c.Folder
+		}
+		if typed := p.spellLocalPath(c.Path); !slices.Contains(paths, typed) {
+			paths = append(paths, typed)
+		}
+	}
+
+	spell := func(verb string) string { return "\n  " + append(advice.Command{"files", verb}, paths...).String() }
+	pull := "To bring the server's files here:" + spell("pull")
+	ways := []string{pull, "To send yours, and set the server's aside:" + spell("push")}
+	if !slices.ContainsFunc(conflicts, func(c files.Conflict) bool { return c.Reason != filelist.GoneHere }) {
+		ways = []string{"To delete on the server too, and set its files aside:" + spell("push"), pull}
+	}
+
+	return fmt.Errorf("nothing was changed, because this deploy would lose files on the server:\n%s\n%s\n%s",
+		strings.Join(lines, "\n"), strings.Join(ways, "\n"), "To leave the server's as they are from now on:"+spell("ignore"))
+}
+
+// spellLocalPath returns a path of the project as the user would type it. For a Git deployment that is in his clone.
+func (p Project) spellLocalPath(relative string) string {
+	if p.opts.hasOwnFolder() {
+		relative = source.ShortPath(filepath.Join(p.stack.Dir(), filepath.FromSlash(relative)))
+	}
+	if strings.HasPrefix(relative, "-") {
+		return compose.SpellPath(relative)
+	}
+	return relative
+}
+
+// sendFiles gives the swarm the files that it lacks, and replaces the binds in the services.
+func (p Project) sendFiles(ctx context.Context, sender *files.Sender) ([]files.Completed, error) {
+	completed, err := sender.Complete(ctx, p.files.choices)
+	for _, c := range completed {
+		if slices.Contains(p.opts.preview().Copied, c.Mount.Source) {
+			c.Note = c.Bind.Target + " begins with a copy of production's data"
+		}
+		if c.IsNew {
+			p.notes.add(p.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
+		}
+
+		p.stack.Edit(c.Bind.Service, func(spec *swarm.ServiceSpec) {
+			container := spec.TaskTemplate.ContainerSpec
+			for _, m := range slices.Concat([]mount.Mount{c.Mount}, c.Added) {
+				isTarget := func(other mount.Mount) bool { return path.Clean(other.Target) == path.Clean(m.Target) }
+				if i := slices.IndexFunc(container.Mounts, isTarget); i >= 0 {
+					container.Mounts[i] = m
+				} else {
+					container.Mounts = append(container.Mounts, m)
+				}
 			}
 		})
 	}
-
-	return nil
+	return completed, err
 }
 
-// explainBind prints what becomes of a bind if that is new, and whenever tasks that may have written to a copy end.
-func (p Project) explainBind(c files.Choice, isNew bool) {
-	if isNew && slices.Contains(p.opts.preview().Copied, c.Mount.Source) {
-		c.Note = c.Bind.Target + " begins with a copy of production's data"
-	}
-	if isNew || c.LosesWrites() {
-		p.notes.add(p.stack.Name+"_"+c.Bind.Service, "%s", c.Note)
+// OpenFiles reads a project for `shoal files`.
+func OpenFiles(ctx context.Context, cli *dryrun.Cli, opts Options) (*files.Sync, error) {
+	opts.IsQuiet, opts.onlyListsFiles = false, true
+
+	p, err := loadFiles(ctx, cli, opts)
+	if err != nil {
+		return nil, cli.HideInError(err)
 	}
 
-	showsPlan := p.isDryRun || p.opts.Confirms || p.opts.ShowsProgress && !p.opts.IsQuiet
-	if isNew && c.LosesWrites() && !showsPlan {
-		p.out.Warnf("service %s: %s", c.Bind.Service, c.Note)
+	switch {
+	case p.before.State.Project.BindsOn != "":
+		return nil, fmt.Errorf("stack %s uses its folders in place, by --mounts bind, so there is only one version of "+
+			"each file", p.stack.Name)
+	case len(p.files.folders) == 0:
+		return nil, fmt.Errorf("stack %s has no writable ./ mount: a deploy copies the read-only ones", p.stack.Name)
 	}
+
+	sender, err := files.NewSender(ctx, files.Sender{Cli: p.cli.Cli, Stack: p.files.stack}, nil)
+	return &files.Sync{Sender: sender, Folders: p.files.folders, Node: os.Getenv(daemon.EnvNode)}, err
 }

@@ -22,8 +22,8 @@ func (p Project) Digest(ctx context.Context) (string, error) {
 	if p.opts.preview().ID != "" { // one that has begun anew has nothing of the last commit
 		parts = append(parts, p.opts.preview().Mark)
 	}
-	for _, c := range p.binds {
-		parts = append(parts, c.Bind.Service, c.Bind.Target, c.Hash)
+	for _, c := range p.files.choices {
+		parts = append(parts, c.Bind.Service, c.Bind.Target, c.Hash())
 	}
 
 	if slices.ContainsFunc(s.Builds(), func(b *compose.Build) bool { return !b.IsIgnored }) {

@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
@@ -22,6 +23,8 @@ type Drift struct {
 	IsNew, IsOrphan bool
 	// Keys lists the settings that differ, by their Compose keys. It has no values, which may be confidential.
 	Keys []string
+	// Files lists its ./ mounts whose files differ.
+	Files []string
 	// Image is the image that a deploy would give the service.
 	Image string
 }
@@ -34,12 +37,14 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 	opts.IsQuiet, opts.ListsLosses, opts.onlyCompares = true, true, true
 
 	var p Project
+	var binds []files.Completed
 	changes, isCompared, err := cli.Preflight(ctx, func() (err error) {
 		p, err = Load(ctx, cli, opts)
 		if err != nil {
 			return err
 		}
-		return submitForComparison(ctx, p)
+		binds, err = submitForComparison(ctx, p)
+		return err
 	})
 	if !isCompared {
 		return nil, err
@@ -65,6 +70,12 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 		if spec, isSubmitted := specsByName(p.stack.Services)[change.Name]; isSubmitted {
 			p.images().usePulledImage(&spec, true)
 			drift.Image = cluster.ImageOf(&spec)
+		}
+
+		for _, c := range binds {
+			if c.Bind.Service == drift.Service && c.HasNewFiles {
+				drift.Files = append(drift.Files, compose.SpellPath(c.Bind.Source))
+			}
 		}
 
 		if len(drift.Keys) > 0 {
@@ -101,19 +112,19 @@ func listFileSharers(stack *compose.Stack, named []string) (names []string) {
 	return names
 }
 
-func submitForComparison(ctx context.Context, p Project) error {
+func submitForComparison(ctx context.Context, p Project) ([]files.Completed, error) {
 	for _, command := range p.stack.SecretCommands() {
 		p.stack.SetSecret(command.Secret, nil) // it keeps its content
 	}
 	if err := p.stack.CleanSecretVariables(); err != nil {
-		return err
-	}
-	if err := p.upload(ctx); err != nil {
-		return err
+		return nil, err
 	}
 
-	_, err := p.submit(ctx, forOutline, newConsent(p.opts, p.before))
-	return err
+	binds, err := p.upload(ctx)
+	if err == nil {
+		_, err = p.submit(ctx, forOutline, newConsent(p.opts, p.before))
+	}
+	return binds, err
 }
 
 // listChangedKeys returns the keys of a plan's fields, except for the changes that an unchanged folder makes too.

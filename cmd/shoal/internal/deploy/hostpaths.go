@@ -23,7 +23,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/datafile"
 )
 
 const (
@@ -67,7 +66,7 @@ func findDeployedMeaning(before deployed.Stack, b compose.Bind) (isInProject, is
 	for name, s := range before.Services {
 		for _, m := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
 			isOwn := name == before.Name+"_"+b.Service && path.Clean(m.Target) == path.Clean(b.Target)
-			isCopied := files.IsMountOf(before.Name, b.Source, m)
+			isCopied := files.IsMountOf(before.Name, before.State.Project, b.Source, m)
 			switch {
 			case isOwn && m.Type == mount.TypeBind:
 				return false, true
@@ -88,13 +87,7 @@ func findDeployedMeaning(before deployed.Stack, b compose.Bind) (isInProject, is
 // mayHoldData reports whether a node's version of a source may have data that a copy from here would lack.
 func mayHoldData(b compose.Bind) bool {
 	info, err := os.Stat(b.Path)
-	switch {
-	case err != nil:
-		return true
-	case info.IsDir():
-		return !b.ReadOnly
-	}
-	return !info.Mode().IsRegular() || datafile.Matches(b.Source)
+	return err != nil || !b.ReadOnly || (!info.IsDir() && !info.Mode().IsRegular())
 }
 
 // countNodesWithPath returns how many nodes have a path, and how many there are. A node that does not answer is an

@@ -50,8 +50,8 @@ func findIgnoredFiles(
 // compareIgnoredInCopies finds the files that a new clone would take out of the deployed copies of its folders.
 func (p Project) compareIgnoredInCopies(ctx context.Context) files.Ignored {
 	last := p.before.State.Source.IgnoredFiles
-	if len(p.binds)+len(last) == 0 {
+	if len(p.files.choices)+len(last) == 0 {
 		return files.Ignored{}
 	}
-	return files.CompareIgnored(ctx, p.describeBinds(), p.binds, last)
+	return files.CompareIgnored(ctx, p.files.stack, p.files.choices, last)
 }

@@ -79,7 +79,7 @@ type stamps map[string]stamp
 // Inputs returns the paths that Load has read, and those that the builds will.
 func (p Project) Inputs(ctx context.Context) []string {
 	paths := append(p.listUploaded(ctx), p.read.paths...)
-	for _, c := range p.binds {
+	for _, c := range p.files.choices {
 		paths = append(paths, c.Bind.Path) // also one that is taken for data
 	}
 	return paths
@@ -92,8 +92,8 @@ func (p Project) listUploaded(ctx context.Context) (paths []string) {
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	for _, c := range p.binds {
-		paths = append(paths, c.Inputs(ctx)...)
+	for _, c := range p.files.choices {
+		paths = append(paths, c.Inputs()...)
 	}
 	return append(paths, build.Inputs(ctx, p.stack)...)
 }

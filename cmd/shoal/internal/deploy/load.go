@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -15,7 +16,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -32,7 +32,7 @@ type Project struct {
 
 	isNewPreview bool
 	notes        notes
-	binds        []files.Choice // what becomes of the relative binds
+	files        projectFiles
 	pending      pendingImages
 	scope        scope
 	provenance   provenance
@@ -96,7 +96,7 @@ func Load(ctx context.Context, cli *dryrun.Cli, opts Options) (p Project, err er
 		return p, err
 	}
 
-	p.binds, err = p.planCopies(ctx)
+	p.files, err = p.planFiles(ctx)
 	if err != nil {
 		return p, err
 	}
@@ -146,6 +146,27 @@ func loadForImages(ctx context.Context, cli *dryrun.Cli, opts Options) (p Projec
 	return p.selectServices(ctx)
 }
 
+// loadFiles is the part of [Load] that `shoal files` needs.
+func loadFiles(ctx context.Context, cli *dryrun.Cli, opts Options) (p Project, err error) {
+	p = Project{session: newSession(cli, opts)}
+	opts, err = findFiles(opts)
+	if err != nil {
+		return p, err
+	}
+	opts, err = recognizePreview(ctx, cli, opts)
+	if err != nil {
+		return p, err
+	}
+
+	p.opts, p.before, p.stack, err = readFiles(ctx, p.session, opts)
+	if err != nil {
+		return p, err
+	}
+
+	p.files, err = p.planFiles(ctx)
+	return p, err
+}
+
 // findFiles returns the options with the stack's name and its files.
 func findFiles(o Options) (Options, error) {
 	o.Compose.Env = maps.Clone(o.Compose.Env) // the project's name is added
@@ -193,15 +214,27 @@ func readFiles(ctx context.Context, s session, opts Options) (Options, deployed.
 	if len(opts.Compose.Files) == 0 && opts.noProject != nil {
 		return opts, before, nil, opts.noProject
 	}
-	if opts.FindsProject {
+	if opts.FindsProject && !opts.onlyListsFiles {
 		s.out.Printf("%s", progress.Wrap("Stack "+opts.Stack+", from "+text.List(opts.Compose.Files), "  "))
 	}
 
 	opts = describeDeployed(chooseMode(opts, before), before)
+	if swarmErr == nil {
+		opts, err = chooseMounts(ctx, s, opts, before)
+		if err != nil {
+			return opts, before, nil, err
+		}
+	}
+
+	warnings := s.out.Err()
+	if opts.onlyListsFiles { // a deploy has shown them
+		warnings = io.Discard
+	}
+
 	opts.Compose.Named = opts.Services
 	opts.Compose.DefersUnnamed = len(opts.Services) > 0
 	opts.Compose.MeansProjectPath = matchProjectPaths(ctx, s.cli, opts, before)
-	stack, err := compose.Load(opts.Stack, opts.Compose, s.out.Err())
+	stack, err := compose.Load(opts.Stack, opts.Compose, warnings)
 	maskValues(s.cli, opts, before, stack)
 	if err == nil && swarmErr != nil {
 		err = explainNoManager(ctx, s.cli, swarmErr)

@@ -91,6 +91,10 @@ type Options struct {
 	// Allow names the guards for data that only warn. With WarnsInSwarmMode, all do in that mode.
 	Allow            []string
 	WarnsInSwarmMode bool
+	// SkipsUntracked leaves out the files that Git ignores in lasting folders, from now on.
+	SkipsUntracked bool
+	// Mounts says what becomes of ./ mounts. Without it, a stack keeps its own way.
+	Mounts string
 	// Ask puts a yes-or-no question about a loss to the user. Without it, such a loss is a warning.
 	Ask func(ctx context.Context, question string) (bool, error)
 	// ListsLosses makes a dry run report refused losses in [Submitted] instead of failing.
@@ -114,10 +118,11 @@ type Options struct {
 	// Finish, if set, wraps the sending of the changes; see [daemon.Finish].
 	Finish func(ctx context.Context, cli command.Cli, send func(context.Context) error) error
 
-	onlyBuilds   bool      // see [Build]
-	onlyCompares bool      // see [FindDrift]
-	redeploy     *redeploy // set if the files are those of a revision
-	noProject    error     // why no files were found; it applies unless the swarm names the files
+	onlyBuilds     bool      // see [Build]
+	onlyCompares   bool      // see [FindDrift]
+	onlyListsFiles bool      // see [OpenFiles]
+	redeploy       *redeploy // set if the files are those of a revision
+	noProject      error     // why no files were found; it applies unless the swarm names the files
 }
 
 // preview returns the preview that the stack is, or a zero one.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 
 	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
@@ -15,6 +14,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -40,7 +40,7 @@ func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 	if err := awaitData(ctx, p.session, p.opts.preview()); err != nil {
 		return planned, err
 	}
-	if err := p.upload(ctx); err != nil {
+	if _, err := p.upload(ctx); err != nil {
 		return planned, err
 	}
 
@@ -56,13 +56,8 @@ func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 
 // clone returns a project that [Plan] may complete without changing p.
 func (p Project) clone() Project {
-	p.stack, p.binds, p.notes = p.stack.Clone(), slices.Clone(p.binds), maps.Clone(p.notes)
+	p.stack, p.notes = p.stack.Clone(), maps.Clone(p.notes)
 	p.pending.byService = maps.Clone(p.pending.byService)
-	for i, c := range p.binds {
-		if c.Filling != nil {
-			p.binds[i].Filling = new(*c.Filling)
-		}
-	}
 	return p
 }
 
@@ -79,38 +74,51 @@ func (p Project) runSecretCommands(ctx context.Context) error {
 	return p.stack.CleanSecretVariables()
 }
 
-// upload gives the swarm the images and the copies of files that it lacks, and makes the services use them.
-func (p Project) upload(ctx context.Context) error {
-	if err := p.buildImages(ctx); err != nil {
-		return err
+// upload gives the swarm the images and the files that it lacks, and makes the services use them. It finds the
+// refusals, as of a port that is taken, before the user has waited for a build or for a large folder.
+func (p Project) upload(ctx context.Context) ([]files.Completed, error) {
+	sender, err := p.newSender(ctx)
+	if err == nil && !p.opts.onlyCompares {
+		err = p.checkFolders(ctx, sender)
 	}
-	return p.sendCopies(ctx)
+	if err == nil && sender.HasUploads() {
+		err = p.clone().findRefusals(ctx)
+	}
+	if err == nil {
+		err = p.buildImages(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p.sendFiles(ctx, sender)
 }
 
-// buildImages finds the swarm's refusals, as of a port that is taken, before the user has waited for a build.
 func (p Project) buildImages(ctx context.Context) error {
-	return p.images().build(ctx, func() error {
-		if p.isDryRun || p.opts.onlyBuilds {
-			return nil
-		}
+	return p.images().build(ctx, func() error { return p.findRefusals(ctx) })
+}
 
-		// An operator may name no image of the swarm outside the stack's repository.
-		for _, section := range p.stack.Builds() {
-			for _, service := range build.Users(p.stack, section) {
-				p.stack.Edit(service, func(spec *swarm.ServiceSpec) {
-					if c := spec.TaskTemplate.ContainerSpec; !section.IsIgnored && cluster.IsSwarmImage(c.Image) {
-						c.Image = cluster.StackImageName(p.stack.Name, service)
-					}
-				})
-			}
-		}
+// findRefusals submits the stack to a copy of the swarm, with placeholders for what is yet to be built or sent.
+func (p Project) findRefusals(ctx context.Context) error {
+	if p.isDryRun || p.opts.onlyBuilds {
+		return nil
+	}
 
-		_, _, err := p.cli.Preflight(ctx, func() error {
-			_, err := p.submit(ctx, forRefusals, newConsent(p.opts, p.before))
-			return err
-		})
+	// An operator may name no image of the swarm outside the stack's repository.
+	for _, section := range p.stack.Builds() {
+		for _, service := range build.Users(p.stack, section) {
+			p.stack.Edit(service, func(spec *swarm.ServiceSpec) {
+				if c := spec.TaskTemplate.ContainerSpec; !section.IsIgnored && cluster.IsSwarmImage(c.Image) {
+					c.Image = cluster.StackImageName(p.stack.Name, service)
+				}
+			})
+		}
+	}
+
+	_, _, err := p.cli.Preflight(ctx, func() error {
+		_, err := p.submit(ctx, forRefusals, newConsent(p.opts, p.before))
 		return err
 	})
+	return err
 }
 
 func checkExternalNetworks(ctx context.Context, cli command.Cli, stack *compose.Stack) error {

@@ -189,7 +189,7 @@ func reread(
 		return p, err
 	}
 
-	p.binds, err = p.planCopies(ctx)
+	p.files, err = p.planFiles(ctx)
 	if err != nil {
 		return p, err
 	}

@@ -142,7 +142,7 @@ func planLosses(ctx context.Context, cli *dryrun.Cli, opts Options) (losses []sh
 		if err != nil {
 			return err
 		}
-		if err := p.upload(ctx); err != nil {
+		if _, err := p.upload(ctx); err != nil {
 			return err
 		}
 

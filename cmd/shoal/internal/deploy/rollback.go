@@ -120,7 +120,9 @@ func prepareRevision(
 	if err := p.runSecretCommands(ctx); err != nil {
 		return p, err
 	}
-	return p, p.upload(ctx)
+
+	_, err = p.upload(ctx)
+	return p, err
 }
 
 // Compare returns the changes that would give a stack's services exactly the specs of a revision.

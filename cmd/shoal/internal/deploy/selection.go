@@ -37,7 +37,7 @@ func (p Project) selectServices(ctx context.Context) (Project, error) {
 		return p, err
 	}
 
-	chosen = addSharers(chosen, p.binds, p.before)
+	chosen = addSharers(chosen, p.files.choices, p.before)
 	p.scope.skippedMigrations = findSkippedMigrations(p.stack, chosen)
 
 	isChosen := func(service string) bool { return slices.Contains(chosen, service) }
@@ -45,7 +45,7 @@ func (p Project) selectServices(ctx context.Context) (Project, error) {
 		b.IsIgnored = b.IsIgnored || !slices.ContainsFunc(build.Users(p.stack, b), isChosen)
 	}
 
-	p.binds = slices.DeleteFunc(p.binds, func(c files.Choice) bool { return !isChosen(c.Bind.Service) })
+	p.files.choices = slices.DeleteFunc(p.files.choices, func(c files.Choice) bool { return !isChosen(c.Bind.Service) })
 	p.stack.Services = slices.DeleteFunc(p.stack.Services, func(s swarm.ServiceSpec) bool {
 		return !isChosen(strings.TrimPrefix(s.Name, p.stack.Name+"_"))
 	})
@@ -138,14 +138,14 @@ func chooseServices(opts Options, stack *compose.Stack, before deployed.Stack) (
 	return chosen, nil
 }
 
-// addSharers adds the deployed services that fill a volume together with a chosen one. Their next task would otherwise
-// bring the earlier files back.
+// addSharers adds the deployed services that bring files to one lasting folder with a chosen one. Their next task
+// would otherwise bring the earlier files back.
 func addSharers(chosen []string, binds []files.Choice, before deployed.Stack) []string {
 	for i := 0; i < len(chosen); i++ {
 		for _, other := range binds {
 			service := other.Bind.Service
 			shares := slices.ContainsFunc(binds, func(c files.Choice) bool {
-				return c.Filling != nil && c.Bind.Service == chosen[i] && c.Bind.Source == other.Bind.Source
+				return c.Bind.Service == chosen[i] && c.SharesDelivery(other)
 			})
 			if shares && !slices.Contains(chosen, service) && before.Has(service) {
 				chosen = append(chosen, service)

@@ -135,15 +135,15 @@ func (p Project) completeService(spec swarm.ServiceSpec, why purpose) (shoalapi.
 		Login:        login,
 		Resolve:      resolve,
 		HasLiveImage: isLive,
-		SingleFiles:  listSingleFiles(p.binds, strings.TrimPrefix(spec.Name, p.stack.Name+"_")),
+		SingleFiles:  listSingleFiles(p.files.choices, strings.TrimPrefix(spec.Name, p.stack.Name+"_")),
 	}, err
 }
 
 // listSingleFiles returns the targets of a service's mounts that are one file of the project.
 func listSingleFiles(binds []files.Choice, service string) (targets []string) {
 	for _, c := range binds {
-		if c.Bind.Service == service && c.IsSingleFile() {
-			targets = append(targets, c.Bind.Target)
+		if target, isFile := c.IsSingleFile(); isFile && c.Bind.Service == service {
+			targets = append(targets, target)
 		}
 	}
 	return targets
@@ -178,7 +178,15 @@ func (p Project) submit(ctx context.Context, why purpose, c consent) (result sho
 		sub.Secrets, sub.Configs = nil, nil
 	}
 
-	sub.Inputs = p.describeInputs()
+	sub.Inputs, sub.IsNamedAfterFolder = p.describeInputs(), p.opts.Compose.IsNamedAfterFolder
+	if p.files.remembered != nil {
+		sub.Project = new(*p.files.remembered)
+		sub.Project.Origin = sub.Inputs.Origin
+		if p.opts.HasNoFolder {
+			sub.Project.Origin = p.before.State.Project.Origin
+		}
+	}
+
 	sub.OmittedFiles = append(p.stack.ListOmitted(p.before.State.Source.Files), p.provenance.ignoredFiles...)
 	sub.AddedFiles = p.opts.Compose.ListAddedOverrides(p.before.State.Source)
 	sub.MissingFiles = p.provenance.ignoredInCopies.Missing

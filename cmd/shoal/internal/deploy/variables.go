@@ -106,7 +106,7 @@ func describeDeployed(opts Options, before deployed.Stack) Options {
 	opts.Compose.DeployedMounts = func(service string) []mount.Mount {
 		return cmp.Or(before.Services[service].Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
 	}
-	return opts
+	return keepMountsInPlace(opts, before)
 }
 
 // warnOfStaleEnvMounts names the mounted env files in which a program would find other values than the swarm stores.

@@ -35,6 +35,7 @@ var changingCommands = []struct {
 	{group: "secret", names: "create rotate rm"},
 	{group: "config", names: "create rotate rm"},
 	{group: "env", names: "import set rm"},
+	{group: "files", names: "ignore"},
 	{group: "node", names: "update promote demote rm retire readmit"},
 	{group: "network", names: "create"},
 	{group: "network", names: "rm prune", options: options{confirms: true}},

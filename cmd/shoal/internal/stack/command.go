@@ -85,6 +85,8 @@ func setUpDeploy(cmd *cobra.Command, dockerCLI *dryrun.Cli, defaults deploy.Opti
 	flags := cmd.Flags()
 	addFileFlags(cmd)
 	addAllowFlag(flags, deploy.AllowUntracked)
+	flags.Bool("skip-untracked", false, "Leave out the files that Git ignores in writable ./ mounts, from now on")
+	flags.String("mounts", "", `Use ./ mounts in place ("bind") or send them ("upload") (default: as the last deploy)`)
 	addWaitFlags(cmd, defaults.ShowsProgress, "Wait for the stack to converge, and explain why if it does not")
 	flags.Lookup("timeout").Usage = "Maximum time to wait; if not given, " + cluster.LabelReadyTimeout + " is added"
 	flags.Bool("run-commands", false, "Run the x-command of secrets without asking")
@@ -296,6 +298,15 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 	o.Allow, err = readAllowFlag(flags, deploy.AllowUntracked)
 	if err != nil {
 		return o, err
+	}
+
+	o.SkipsUntracked = isSet(flags, "skip-untracked")
+	o.Mounts, _ = flags.GetString("mounts")
+	switch {
+	case o.SkipsUntracked && slices.Contains(o.Allow, deploy.AllowUntracked):
+		return o, errors.New("conflicting options: --skip-untracked and --allow untracked")
+	case !slices.Contains([]string{"", deploy.MountsBind, deploy.MountsUpload}, o.Mounts):
+		return o, fmt.Errorf("invalid option %s for flag --mounts: it takes bind and upload", o.Mounts)
 	}
 
 	o.Replicas, err = readScaleFlag(flags)

@@ -11,8 +11,11 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/text"
 )
 
 // driftTimeout limits the comparison of the folder with the swarm, which must not hold up a command in an outage.
@@ -35,11 +38,73 @@ func warnOfFolderDrift(ctx context.Context, cli *dryrun.Cli, stack string) {
 // warnOfDrift says how the folder differs from the deployed services with these names, or else from all. usedImage is
 // an image that the command uses although it is not deployed, and consequence a sentence on what it does otherwise.
 func (p *project) warnOfDrift(ctx context.Context, names []string, usedImage, consequence string) {
-	if !p.hasFolder() || p.cli.InDryRun() {
-		return
+	drifts, err := p.findDrift(ctx, names)
+	p.printDrift(ctx, names, p.describeDrift(drifts, usedImage), err, consequence)
+}
+
+// restartConsequence is what a warning about the folder's changes says of a restart.
+const restartConsequence = "A restart does not apply the folder. "
+
+// mayMountFolder reports whether the project has ./ mounts, or may have. It asks the swarm nothing.
+func (p *project) mayMountFolder() bool {
+	if !p.hasFolder() {
+		return false
 	}
 
-	lines, err := p.describeDrift(ctx, names, usedImage)
+	outline, err := compose.ReadOutline(p.files)
+	return err != nil || outline.MountsProject()
+}
+
+// checkRestart refuses to restart services whose files here differ from the deployed ones, since people edit a file
+// and restart in order to apply it. It warns of the folder's other changes.
+func (p *project) checkRestart(ctx context.Context, r shoalapi.OperationRequest, isOfSome bool) error {
+	if p.cli.InDryRun() {
+		return nil
+	}
+
+	plan, err := p.operator().plan(ctx, r)
+	if err != nil {
+		return nil //nolint:nilerr // the restart reports it
+	}
+
+	restarted := p.listRestarted(plan)
+	var compared, edited, paths []string // without names, the whole stack is compared
+	if isOfSome {
+		compared = restarted
+	}
+
+	drifts, err := p.findDrift(ctx, compared)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+
+	for _, drift := range drifts {
+		if len(drift.Files) > 0 && slices.Contains(restarted, drift.Service) {
+			edited, paths = append(edited, drift.Service), append(paths, drift.Files...)
+		}
+	}
+	if len(edited) == 0 {
+		p.printDrift(ctx, compared, p.describeDrift(drifts, ""), err, restartConsequence)
+		return nil
+	}
+
+	slices.Sort(paths)
+	refusal := fmt.Sprintf("nothing was restarted: you have changed %s since the last deploy, and a restart would not "+
+		"apply that. To restart all the same, do so from another folder, with -p %s.",
+		text.List(slices.Compact(paths)), p.name)
+	up := append(advice.Command{"compose", "up", "-d", "--no-deps"}, edited...)
+	return fmt.Errorf("%s\nTo apply your files:\n  %s", progress.Wrap(refusal, "  "), up)
+}
+
+// listRestarted returns the services of a plan, by their names in the files.
+func (p *project) listRestarted(plan shoalapi.OperationPlan) (names []string) {
+	for _, service := range listPlanned(plan) {
+		names = append(names, p.shorten(service))
+	}
+	return names
+}
+
+func (p *project) printDrift(ctx context.Context, names, lines []string, err error, consequence string) {
 	switch {
 	case errdefs.IsPermissionDenied(err): // a viewer may not see the deployed values
 		return
@@ -64,7 +129,12 @@ func (p *project) warnOfDrift(ctx context.Context, names []string, usedImage, co
 	}
 }
 
-func (p *project) describeDrift(ctx context.Context, names []string, usedImage string) (lines []string, _ error) {
+// findDrift compares the folder, if there is one, with the deployed services that have these names, or else with all.
+func (p *project) findDrift(ctx context.Context, names []string) ([]deploy.Drift, error) {
+	if !p.hasFolder() || p.cli.InDryRun() {
+		return nil, nil
+	}
+
 	opts, err := p.deployOptions(names)
 	if err != nil {
 		return nil, err
@@ -73,7 +143,10 @@ func (p *project) describeDrift(ctx context.Context, names []string, usedImage s
 	ctx, cancel := context.WithTimeout(ctx, driftTimeout)
 	defer cancel()
 
-	drifts, err := deploy.FindDrift(ctx, p.cli, opts)
+	return deploy.FindDrift(ctx, p.cli, opts)
+}
+
+func (p *project) describeDrift(drifts []deploy.Drift, usedImage string) (lines []string) {
 	for _, drift := range drifts {
 		keys := slices.DeleteFunc(drift.Keys, func(key string) bool { return key == "image" && drift.Image == usedImage })
 		if drift.IsNew {
@@ -90,7 +163,7 @@ func (p *project) describeDrift(ctx context.Context, names []string, usedImage s
 			lines = append(lines, progress.Wrap("  "+drift.Service+": "+strings.Join(keys, ", "), "    "))
 		}
 	}
-	return lines, err
+	return lines
 }
 
 // spellUp returns the command line of an `up`. It is completed here, because the streams of `run` and `exec` carry a

@@ -96,6 +96,15 @@ func (p *project) newRestartCommand() *cobra.Command {
 			}
 
 			r.SkipsDependents = isSet(flags, "no-deps")
+
+			// Only changed files prevent a restart, so no other project waits for the comparison.
+			comparesFirst := p.mayMountFolder()
+			if comparesFirst {
+				if err := p.checkRestart(ctx, r, len(names) > 0); err != nil {
+					return err
+				}
+			}
+
 			plan, err := p.operator().send(ctx, r)
 			if err != nil {
 				return err
@@ -104,13 +113,13 @@ func (p *project) newRestartCommand() *cobra.Command {
 			p.operator().printWarnings(plan.Findings)
 			printNotes(p.cli.Err(), plan.Findings)
 
-			var restarted []string // nil compares the whole stack
-			if len(names) > 0 {
-				for _, service := range listPlanned(plan) {
-					restarted = append(restarted, p.shorten(service))
+			if !comparesFirst {
+				var restarted []string // nil compares the whole stack
+				if len(names) > 0 {
+					restarted = p.listRestarted(plan)
 				}
+				p.warnOfDrift(ctx, restarted, "", restartConsequence)
 			}
-			p.warnOfDrift(ctx, restarted, "", "A restart does not apply the folder. ")
 			return p.operator().follow(ctx, plan)
 		})
 	cmd.Flags().Bool("no-deps", false, "Do not restart the dependents that have 'restart: true' in depends_on")

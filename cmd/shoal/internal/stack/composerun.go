@@ -36,7 +36,7 @@ The task has the service's deployed settings, and the image of a preceding
 	flags.Bool("rm", false, "Accepted for compatibility; the task is always removed")
 	flags.Bool("build", false, "Build the service's image first")
 	flags.Bool("init", true, "Run an init inside the container that forwards signals")
-	for _, name := range []string{"no-deps", "allow", "unlock", "quiet"} {
+	for _, name := range []string{"no-deps", "allow", "skip-untracked", "unlock", "quiet"} {
 		flags.AddFlag(p.deployFlags.Lookup(name))
 	}
 	return cmd

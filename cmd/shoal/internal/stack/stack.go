@@ -14,9 +14,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 )
 
-// AddCommands adds `deploy`, `status`, `compose` and `env`, and extends `stack` under root.
+// AddCommands adds `deploy`, `status`, `compose`, `env` and `files`, and extends `stack` under root.
 func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 	root.AddCommand(newDeployCommand(cli), newStatusCommand(cli), newComposeCommand(cli), newEnvCommand(cli))
+	root.AddCommand(newFilesCommand(cli))
 
 	for _, c := range root.Commands() {
 		if c.Name() != "stack" {

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"archive/tar"
 	"bytes"
 	"encoding/json"
 	"errors"
@@ -32,7 +33,7 @@ func TestImportedFilesNameNothingAndKnowTheirOwner(t *testing.T) {
 
 	var ids []string
 	for _, owner := range []string{"shop", "blog"} {
-		id, err := s.ImportFiles(ctx, bytes.NewReader(archive), owner)
+		id, err := s.ImportFiles(ctx, bytes.NewReader(archive), owner, "")
 		noError(t, err)
 		noError(t, s.CollectGarbage(ctx))
 
@@ -49,12 +50,75 @@ func TestImportedFilesNameNothingAndKnowTheirOwner(t *testing.T) {
 	}
 }
 
+// newFilesLayer returns an archive of empty files. A name may end in a slash, or have "->" and a link's target.
+func newFilesLayer(t *testing.T, names ...string) io.Reader {
+	var layer bytes.Buffer
+	w := tar.NewWriter(&layer)
+	for _, name := range names {
+		header := &tar.Header{Name: name}
+		if link, target, isLink := strings.Cut(name, "->"); isLink {
+			header = &tar.Header{Typeflag: tar.TypeSymlink, Name: link, Linkname: target}
+		}
+		noError(t, w.WriteHeader(header))
+	}
+
+	noError(t, w.Close())
+	return &layer
+}
+
+func TestAnImportBuildsOnWhatTheNodeHasSeen(t *testing.T) {
+	ctx, s := t.Context(), sharedFixture(t).service
+	list := func(id string) string {
+		entries, err := s.ListFiles(ctx, id, "shop")
+		if errdefs.IsNotFound(err) {
+			return "none"
+		}
+		noError(t, err)
+
+		var names []string
+		for _, e := range entries {
+			names = append(names, e.Path)
+		}
+		return strings.Join(names, " ")
+	}
+
+	first, err := s.ImportFiles(ctx, newFilesLayer(t, "x/", "x/a", "x/d/", "x/d/b", "x/link->d"), "shop", "")
+	noError(t, err)
+	if _, err := s.ImportFiles(ctx, newFilesLayer(t), "blog", first); !errdefs.IsInvalidArgument(err) {
+		t.Errorf("on another stack's image: got %v, want InvalidArgument", err)
+	}
+
+	for layer, want := range map[string]string{
+		"x/c x/.wh.d":    "x x/a x/c x/link",
+		"x/d":            "x x/a x/d x/link",
+		"x/link/b":       "none",
+		"x/d/../a":       "none",
+		"x/.wh..wh..opq": "none",
+	} {
+		id, err := s.ImportFiles(ctx, newFilesLayer(t, strings.Fields(layer)...), "shop", first)
+		noError(t, err)
+		noError(t, s.CollectGarbage(ctx))
+		if got := list(id); got != want {
+			t.Errorf("with the layer %s: got %q, want %q", layer, got, want)
+		}
+	}
+
+	id := first
+	for i := range maxFileLayers - 1 {
+		id, err = s.ImportFiles(ctx, newFilesLayer(t, fmt.Sprint("x/new", i)), "shop", id)
+		noError(t, err)
+	}
+	if got, want := list(id), list(first); got != want {
+		t.Errorf("at the limit of layers: got %q, want the first layer's %q", got, want)
+	}
+}
+
 func TestFilesThatBreakOffLeaveNothing(t *testing.T) {
 	fx := sharedFixture(t)
 	fx.checkLeaks(t)
 
 	broken := io.MultiReader(bytes.NewReader(make([]byte, 3<<20)), iotest.ErrReader(errors.New("broke off")))
-	if _, err := fx.service.ImportFiles(t.Context(), broken, "shop"); !errdefs.IsInvalidArgument(err) {
+	if _, err := fx.service.ImportFiles(t.Context(), broken, "shop", ""); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("got %v, want InvalidArgument", err)
 	}
 }

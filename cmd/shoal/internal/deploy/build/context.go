@@ -18,6 +18,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/textfile"
 )
 
@@ -153,7 +154,8 @@ func (f *folder) relative(name string) string {
 
 // scan lists the files that are sent.
 func (f *folder) scan(ctx context.Context) (*source.Tree, error) {
-	tree, err := source.Scan(ctx, f.dir, f.newFilter(), maxContextSize)
+	limit := source.Limit{Size: maxContextSize, Entries: shoalapi.MaxBuildFiles}
+	tree, err := source.Scan(ctx, f.dir, f.newFilter(), limit)
 	if err != nil || f.needs.allPaths || !slices.ContainsFunc(tree.Entries, f.isFollowed) {
 		return tree, err
 	}

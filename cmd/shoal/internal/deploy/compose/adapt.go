@@ -70,10 +70,12 @@ type adapter struct {
 	networkOptions map[[2]string]string
 
 	// A deploy acts on these before it sends the stack.
-	builds    []*Build
-	binds     []Bind
-	commands  []SecretCommand
-	generated []string // the secrets with x-generate
+	builds []*Build
+	binds  []Bind
+	// inactiveBinds has those that a profile leaves out, and bindsInPlace those that have become host folders.
+	inactiveBinds, bindsInPlace []Bind
+	commands                    []SecretCommand
+	generated                   []string // the secrets with x-generate
 
 	hostFolders []hostFolder
 	permissions []Permission
@@ -241,6 +243,7 @@ func (a *adapter) applyProfiles() {
 		}
 
 		a.disabled[name] = profiles
+		a.noteInactiveBinds(name)
 		for _, f := range a.files {
 			if services, ok := f["services"].(map[string]any); ok {
 				delete(services, name)

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"cmp"
 	"fmt"
 	"path"
 	"path/filepath"
@@ -28,7 +29,8 @@ type Bind struct {
 // noteBinds adds the service's relative binds to a.binds.
 func (a *adapter) noteBinds(name string) {
 	for s := range a.definitions(name) {
-		for i, entry := range asList(s["volumes"]) {
+		entries := asList(s["volumes"])
+		for i, entry := range entries {
 			v := parseMount(entry)
 			if v.Type != "bind" {
 				a.noteHostVolume(name, entry)
@@ -39,6 +41,13 @@ func (a *adapter) noteBinds(name string) {
 			if !isRelative(v.Source) {
 				a.warnOfProjectPath(name, v.Source, at)
 				a.noteHostBind(name, entry, at)
+				continue
+			}
+
+			if a.BindsOn != "" {
+				a.bindsInPlace = append(a.bindsInPlace, Bind{Service: name, Source: path.Clean(v.Source), Target: v.Target})
+				entries[i] = replaceSource(entry, path.Join(a.BindsDir, v.Source))
+				a.noteHostBind(name, entries[i], at)
 				continue
 			}
 
@@ -61,9 +70,29 @@ func (a *adapter) noteBinds(name string) {
 	}
 }
 
+// noteInactiveBinds adds the relative binds of a service that its profiles leave out to a.inactiveBinds. What it may
+// write to must last for the other services too.
+func (a *adapter) noteInactiveBinds(name string) {
+	for _, entry := range a.mountsOf(name) {
+		if v := parseMount(entry); v.Type == "bind" && isRelative(v.Source) && a.BindsOn == "" {
+			source := filepath.ToSlash(filepath.Clean(v.Source))
+			a.inactiveBinds = append(a.inactiveBinds, Bind{Service: name, Source: source, ReadOnly: v.ReadOnly})
+		}
+	}
+}
+
+// pinToFolder keeps a service on the node whose folder it mounts in place.
+func (a *adapter) pinToFolder(name string, spec *swarm.ServiceSpec) {
+	if slices.ContainsFunc(a.bindsInPlace, func(b Bind) bool { return b.Service == name }) {
+		t := &spec.TaskTemplate
+		t.Placement = cmp.Or(t.Placement, &swarm.Placement{})
+		t.Placement.Constraints = append(t.Placement.Constraints, "node.id == "+a.BindsOn)
+	}
+}
+
 // warnOfProjectPath warns about an absolute source in the project's folder, as from ${PWD}/conf. It is not copied.
 func (a *adapter) warnOfProjectPath(service, source string, at []string) {
-	if !a.IsComposeMode || a.bundle != nil || filepath.Dir(a.dir) == a.dir {
+	if !a.IsComposeMode || a.bundle != nil || filepath.Dir(a.dir) == a.dir || a.BindsOn != "" {
 		return
 	}
 
@@ -132,3 +161,16 @@ func (a *adapter) checkBindSources(svc types.ServiceConfig) error {
 
 // Binds returns the relative binds of the stack's services, by service name and then as written.
 func (s *Stack) Binds() []Bind { return s.adapter.binds }
+
+// InactiveBinds returns the sources of the relative binds that profiles leave out.
+func (s *Stack) InactiveBinds() []Bind {
+	return slices.SortedFunc(slices.Values(s.adapter.inactiveBinds), func(a, b Bind) int {
+		return cmp.Compare(a.Source, b.Source)
+	})
+}
+
+// BindsInPlace returns the relative binds that [Options.BindsOn] has made host folders.
+func (s *Stack) BindsInPlace() []Bind { return s.adapter.bindsInPlace }
+
+// Dir returns the folder of the first Compose file.
+func (s *Stack) Dir() string { return s.adapter.dir }

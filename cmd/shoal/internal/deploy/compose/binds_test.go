@@ -86,3 +86,17 @@ func TestPropagationOfARelativeBindGetsAWarning(t *testing.T) {
 		checkWarning(t, "web: {image: x, volumes: ["+entry+"]}", want)
 	}
 }
+
+func TestAnOutlineKnowsWhetherTheProjectIsMounted(t *testing.T) {
+	for mounts, want := range map[string]bool{
+		`["data:/data", "/srv:/srv"]}`: false,
+		`["./conf:/conf:ro"]}`:         true,
+		`["data:/data"]}` + "\nvolumes: {data: {driver_opts: {device: ./d}}}": true,
+	} {
+		text := "services:\n  web: {image: a, volumes: " + mounts
+		outline, err := ReadOutline((&Bundle{Files: []File{{Name: "c.yaml", Text: text}}}).Options())
+		if got := outline.MountsProject(); err != nil || got != want {
+			t.Errorf("%s: got %t and %v, want %t", text, got, err, want)
+		}
+	}
+}

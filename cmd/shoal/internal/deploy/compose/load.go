@@ -37,6 +37,10 @@ type Options struct {
 	DefersUnnamed bool
 	// MeansProjectPath, if set, reports whether a source that starts with ${PWD} is to be read as a relative one.
 	MeansProjectPath func(Bind) (bool, error)
+	// IsNamedAfterFolder is set by [FindProject] if nothing else names the stack.
+	IsNamedAfterFolder bool
+	// BindsOn, if set, is the ID of the node on which relative binds are host folders, as seen from BindsDir.
+	BindsOn, BindsDir string
 	// Edge, if set, returns the settings by which the edge reads labels, or nil while it is disabled.
 	Edge func() *cluster.EdgeSpec
 	// IsDeployed, if set, is called for a service with settings that only an existing one may keep.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path/filepath"
 	"slices"
 )
 
@@ -12,6 +13,7 @@ import (
 type Outline struct {
 	document map[string]any
 	inactive []string
+	dir      string // of the first file
 }
 
 // ReadOutline merges the files without validating them, for commands that must also work on a faulty project.
@@ -29,7 +31,9 @@ func ReadOutline(opts Options) (Outline, error) {
 // Outline returns what the stack's files declare.
 func (s *Stack) Outline() Outline { return s.adapter.outline() }
 
-func (a *adapter) outline() Outline { return Outline{a.resolved, slices.Sorted(maps.Keys(a.disabled))} }
+func (a *adapter) outline() Outline {
+	return Outline{a.resolved, slices.Sorted(maps.Keys(a.disabled)), a.dir}
+}
 
 // ListInactive returns the services whose profiles are all inactive.
 func (o Outline) ListInactive() []string { return o.inactive }
@@ -56,6 +60,29 @@ func (o Outline) Profiles() (profiles []string) {
 func (o Outline) HasProfile(service string) bool {
 	listed, _ := mappingAt(o.document, "services", service)["profiles"].([]any)
 	return len(listed) > 0
+}
+
+// MountsProject reports whether a bind mount or a volume's device is a relative path, or one in the project's folder,
+// as ${PWD}/conf is.
+func (o Outline) MountsProject() bool {
+	var sources []string
+	for _, service := range o.Keys("services") {
+		for _, entry := range asList(mappingAt(o.document, "services", service)["volumes"]) {
+			if v := parseMount(entry); v.Type == "bind" {
+				sources = append(sources, v.Source)
+			}
+		}
+	}
+	for _, volume := range o.Keys("volumes") {
+		if device, ok := mappingAt(o.document, "volumes", volume, "driver_opts")["device"].(string); ok {
+			sources = append(sources, device)
+		}
+	}
+
+	return slices.ContainsFunc(sources, func(source string) bool {
+		inside, err := filepath.Rel(o.dir, source)
+		return isRelative(source) || err == nil && filepath.IsLocal(inside)
+	})
 }
 
 // ContainerName returns a service's container_name, or "".

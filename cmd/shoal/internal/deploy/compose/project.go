@@ -77,6 +77,7 @@ func FindProject(opts *Options, name string) (string, error) {
 		return "", err
 	}
 
+	opts.IsNamedAfterFolder = written == ""
 	written = cmp.Or(written, filepath.Base(dir))
 	name = notInStackName.ReplaceAllString(strings.ToLower(written), "")
 	return name, checkStackName(name, written)

@@ -457,6 +457,7 @@ func (s *Stack) convertService(svc types.ServiceConfig) (swarm.ServiceSpec, erro
 	s.adapter.extrasOf(svc.Name).apply(&spec.TaskTemplate)
 	s.adapter.rootBindSources(svc.Name, spec.TaskTemplate.ContainerSpec)
 	s.addAnchors(svc.Name, &spec)
+	s.adapter.pinToFolder(svc.Name, &spec)
 	s.keepBracesAsText(&spec)
 
 	// docker/cli orders the targets of one source at random, which would replace the tasks at every deploy.

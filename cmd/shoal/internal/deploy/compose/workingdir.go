@@ -40,7 +40,7 @@ func (a *adapter) notePWDSources(file *sourceFile) {
 
 // convertPWDSources makes those sources relative that [Options.MeansProjectPath] takes for the project's.
 func (a *adapter) convertPWDSources() {
-	if a.MeansProjectPath == nil || !a.IsComposeMode || a.bundle != nil || len(a.pwdSources) == 0 {
+	if a.MeansProjectPath == nil || !a.IsComposeMode || a.bundle != nil || len(a.pwdSources) == 0 || a.BindsOn != "" {
 		return
 	}
 

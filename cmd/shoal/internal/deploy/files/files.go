@@ -1,52 +1,45 @@
 // Package files gives services the files and folders beside their Compose file, which no node has.
 //
-// A relative bind becomes one of four mounts (ADR 41 and 79):
+// A relative bind becomes one of three mounts (ADR 41 and 79):
 //
-//   - a copy: an image of the swarm with the source's content, mounted read-only or with writes that end with the task;
-//   - a volume named after the source, if that holds nothing yet and is therefore a place for data;
-//   - a volume that is filled from a copy, if services share the source or keep data in it (filled.go);
-//   - an empty read-only tmpfs, if it holds nothing and nobody writes to it.
+//   - a lasting folder, which is a part of a volume, if a container can write to the path or to one above it;
+//   - otherwise a copy: an image of the swarm with the path's files, mounted read-only;
+//   - or an empty read-only tmpfs, if there is nothing to copy.
 //
-// [Plan] chooses (plan.go) from what is on the disk (disk.go), what Git knows of it (git.go) and what is deployed.
-// It warns where data seems to be at stake (data.go). [Permissions] decides modes and owners.
-// [CompareIgnored] finds the deployed files that a new clone lacks (ignored.go).
-// A [Copy] lists its files (copy.go) and packs them (pack.go), and a [Sender] gives them to the swarm (send.go).
+// [Plan] chooses (plan.go), and finds each folder's volume (layout.go). It lists the files (copy.go) with what Git
+// knows of them (git.go), and [Permissions] decides their modes and owners. A [Sender] compares the folders with the
+// nodes' (check.go), and gives the swarm what it lacks (send.go, pack.go). A [Sync] does the work of `shoal files`.
+// [CompareIgnored] finds the files of deployed copies that a new clone lacks (ignored.go).
 package files
 
 import (
-	"slices"
-	"strings"
-
 	"github.com/moby/moby/api/types/mount"
 
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// volumeName returns the name of the volume for a source, such as shop_bind-data.db for data/db.
-func volumeName(stack, source string) string { return stack + "_bind-" + cluster.PathInName(source) }
+// AllowUntracked is the value of --allow that sends the files which Git ignores in a lasting folder.
+const AllowUntracked = "untracked"
 
-// subpathOf returns where a source lies in its image. By this, a deployed mount tells what it is a copy of.
-func subpathOf(source string) string {
-	parts := strings.Split(source, "/")
-	for i, part := range parts {
-		if part == "." || part == ".." {
-			parts[i] = strings.Repeat("_", len(part))
-		}
+// IsMountOf reports whether a mount is the copy or the folder that a deploy of the stack has made of a source.
+func IsMountOf(stack string, before cluster.Project, source string, m mount.Mount) bool {
+	if f := before.FindFolder(source); f.Volume != "" && m.Source == f.Volume {
+		return cluster.SubpathInFolder(stack, m) == f.Subpath
 	}
-	return strings.Join(parts, "/")
-}
 
-// isCopyOf reports whether a mount shows a copy of the source.
-func isCopyOf(m mount.Mount, source string) bool {
-	return m.Type == mount.TypeImage && m.ImageOptions != nil && m.ImageOptions.Subpath == subpathOf(source)
-}
-
-// IsMountOf reports whether a mount is the copy or the volume that a deploy of the stack has made of a source.
-func IsMountOf(stack, source string, m mount.Mount) bool {
-	volumes := []string{volumeName(stack, source), filledName(stack, source), spareName(stack, source)}
-	return isCopyOf(m, source) || slices.Contains(volumes, m.Source)
+	bare, usual, spare := nameVolumes(stack, source)
+	return cluster.IsCopyOf(m, source) || m.Source == bare || m.Source == usual || m.Source == spare
 }
 
 // listSome joins the first few names, and counts the others.
 func listSome(names []string) string { return text.ListSome(names, 3) }
+
+// spell returns a source for a message, in which a bare dot would look like the end of a sentence.
+func spell(source string) string {
+	if source == "." {
+		return "./"
+	}
+	return compose.SpellPath(source)
+}

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/filelist"
 )
 
 // gitTimeout bounds one call of git.
@@ -20,34 +22,79 @@ const gitTimeout = time.Minute
 
 var (
 	errNoRepository = errors.New("it is in no Git repository")
-	errNoGit        = errors.New("no git program is installed to tell whether Git tracks it")
-	errUnreadable   = errors.New("you may not read it")
-	errUntracked    = errors.New("it is not tracked by Git")
+	errNoGit        = errors.New("no git program is installed")
 )
 
-// checkTracked returns nil if Git tracks the file, or in the folder something that [isContent]. A tracked placeholder
-// marks a folder for data. Any error is the reason not to take the source for code.
-func checkTracked(ctx context.Context, source string, kind sourceKind) error {
-	source, err := filepath.EvalSymlinks(source)
-	if err != nil {
-		return err
+// findIgnored returns what Git ignores in a folder and in the repositories in it, apart from empty
+// folders and what is left out anyway. "." stands for all of it.
+func findIgnored(ctx context.Context, dir string, leftOut []string) ([]string, error) {
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err != nil || !isInRepository(resolved) {
+		return nil, err
 	}
 
-	dir, name := source, "."
-	if kind == regularFile {
-		dir, name = filepath.Split(source)
+	// This needs no access to the folder, which may be that of a database.
+	names := []string{"."}
+	if isRepository(resolved) || !isIgnoredIn(ctx, filepath.Dir(resolved), filepath.Base(resolved)) {
+		names, err = listIgnored(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+
+		// Git names another repository as a submodule, or as an untracked folder.
+		lines, err := listGitFiles(ctx, dir, "--stage", "--others", "--exclude-standard")
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range lines {
+			if submodule, ok := strings.CutPrefix(name, submoduleMode); ok {
+				_, name, _ = strings.Cut(submodule+"/", "\t")
+			}
+			if !strings.HasSuffix(name, "/") || !isRepository(filepath.Join(dir, name)) {
+				continue
+			}
+
+			inner, err := findIgnored(ctx, filepath.Join(dir, name), nil)
+			if err != nil {
+				return nil, err
+			}
+			for _, file := range inner {
+				names = append(names, path.Join(name, file))
+			}
+		}
 	}
 
-	tracked, err := listGitFiles(ctx, dir, "--cached", "--", name)
-	if err != nil {
-		return err
+	var ignored []string
+	if slices.Contains(names, "./") {
+		names = []string{"."}
+	}
+	for _, name := range names {
+		name = path.Clean(name)
+		if hasFilesAt(dir, name, filelist.NewSet(leftOut...)) {
+			ignored = append(ignored, name)
+		}
+	}
+	return ignored, nil
+}
+
+// submoduleMode begins the line of a submodule in `git ls-files --stage`.
+const submoduleMode = "160000 "
+
+// hasFilesAt reports whether dir may have a file or a link at or below a relative path, apart from what is left out.
+func hasFilesAt(dir, name string, leftOut filelist.Set) bool {
+	if leftOut.Covers(name) {
+		return false
 	}
 
-	counts := func(file string) bool { return kind == regularFile || isContent(path.Base(file)) }
-	if !slices.ContainsFunc(tracked, counts) {
-		return errUntracked
+	at := filepath.Join(dir, filepath.FromSlash(name))
+	if info, err := os.Lstat(at); err != nil || (!info.IsDir() && name != ".") {
+		return true
 	}
-	return nil
+
+	entries, err := os.ReadDir(at)
+	return err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return hasFilesAt(dir, path.Join(name, e.Name()), leftOut)
+	})
 }
 
 // listIgnored returns the untracked files below dir that Git ignores. A folder, with a slash at its end, stands for
@@ -80,9 +127,6 @@ func listGitFiles(ctx context.Context, dir string, args ...string) ([]string, er
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) {
 		return nil, errNoGit
-	}
-	if errors.Is(err, fs.ErrPermission) { // as for the data that a container has written there
-		return nil, errUnreadable
 	}
 	if err != nil {
 		reason, _, _ := strings.Cut(strings.TrimSpace(stderr.String()), "\n")
@@ -130,15 +174,17 @@ func isRepository(dir string) bool {
 // IsIgnoredBeside reports whether Git tracks a file, and ignores a path that is relative to that file's folder. The
 // path need not exist. A repository that ignores the whole project, as one of a home folder may, does not count.
 func IsIgnoredBeside(ctx context.Context, file, relative string) bool {
-	if checkTracked(ctx, file, regularFile) != nil {
-		return false
-	}
+	tracked, _ := listGitFiles(ctx, filepath.Dir(file), "--cached", "--", filepath.Base(file))
+	return len(tracked) > 0 && isIgnoredIn(ctx, filepath.Dir(file), relative)
+}
 
+// isIgnoredIn reports whether Git ignores a path in dir, and tracks nothing at or below it.
+func isIgnoredIn(ctx context.Context, dir, relative string) bool {
 	ctx, cancel := context.WithTimeout(ctx, gitTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, "git", "-c", "core.fsmonitor=", "check-ignore", "--quiet", "./"+relative)
-	cmd.Dir = filepath.Dir(file)
+	cmd.Dir = dir
 	cmd.Env = slices.DeleteFunc(cmd.Environ(), selectsRepository)
 	return cmd.Run() == nil
 }

@@ -48,18 +48,18 @@ func CompareIgnored(ctx context.Context, stack Stack, choices []Choice, deployed
 	found := Ignored{Names: map[string][]string{}, clones: map[string]*cloneNote{}}
 	mounts := slices.Concat(slices.Collect(maps.Values(stack.Deployed))...)
 	for source, names := range deployed {
-		if slices.ContainsFunc(mounts, func(m mount.Mount) bool { return isCopyOf(m, source) }) {
+		if slices.ContainsFunc(mounts, func(m mount.Mount) bool { return isPlainCopyOf(m, source) }) {
 			found.Names[source] = names
 		}
 	}
 
 	isCompared := map[string]bool{}
 	for _, c := range choices {
-		isFolderCopy := c.Copy != nil && c.Filling == nil && !c.Copy.isFile && c.Mount.ReadOnly
+		isFolderCopy := c.copied != nil && !c.copied.isFile
 		isEmpty := c.Mount.Type == mount.TypeTmpfs
 		if (isFolderCopy || isEmpty) && !stack.HasNoFolder && !isCompared[c.Bind.Source] {
 			isCompared[c.Bind.Source] = true
-			found.compareSource(ctx, c.Bind, stack.IsCheckout)
+			found.compareSource(ctx, c, stack.IsCheckout)
 		}
 	}
 
@@ -76,9 +76,11 @@ func CompareIgnored(ctx context.Context, stack Stack, choices []Choice, deployed
 }
 
 // compareSource replaces the deployed names of a bind's source with those on the disk.
-func (i *Ignored) compareSource(ctx context.Context, b compose.Bind, isCheckout bool) {
+func (i *Ignored) compareSource(ctx context.Context, c Choice, isCheckout bool) {
+	b := c.Bind
+	lasts := func(name string) bool { return c.copied != nil && c.copied.findLeftOut(path.Clean(name)) != "" }
 	isAbsent := func(name string) bool { return !hasContentAt(filepath.Join(b.Path, filepath.FromSlash(name))) }
-	had := i.Names[b.Source]
+	had := slices.DeleteFunc(slices.Clone(i.Names[b.Source]), lasts)
 
 	var has []string
 	if !isCheckout {
@@ -87,7 +89,9 @@ func (i *Ignored) compareSource(ctx context.Context, b compose.Bind, isCheckout 
 		if err != nil { // as in a CI job without the repository
 			has = slices.Clone(had)
 		}
-		has = slices.DeleteFunc(has, func(name string) bool { return litter.MatchString(name) || isAbsent(name) })
+		has = slices.DeleteFunc(has, func(name string) bool {
+			return litter.MatchString(name) || isAbsent(name) || lasts(name)
+		})
 	}
 	i.Names[b.Source] = has[:min(len(has), maxIgnoredNames)]
 

@@ -3,10 +3,10 @@ package files
 import (
 	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,32 +14,24 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
+	"shoal.dev/shoal/internal/lib/filelist"
 )
 
 var packedAt = time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 
 func planOne(t *testing.T, s Stack) Choice {
 	t.Helper()
-	choices, err := Plan(t.Context(), s)
-	check(t, err)
+	choices, _ := Plan(t.Context(), s)
+	check(t, choices[0].Err)
 	return choices[0]
 }
 
-// pack returns the body with which a copy is sent.
-func pack(t *testing.T, c Choice, compress bool) *bytes.Buffer {
-	t.Helper()
-	l, err := c.Copy.list(t.Context())
-	check(t, err)
-	check(t, l.readSeedNote(t.Context()))
-
-	var body bytes.Buffer
-	hash, err := l.writeStream(&body, packedAt, compress, func(int64) {})
-	check(t, err)
-	if hash != c.Hash {
-		t.Errorf("packed the Source %s, planned %s", hash, c.Hash)
+// filesOf returns what a choice brings.
+func filesOf(c Choice) *hashedListing {
+	if c.copied != nil {
+		return c.copied
 	}
-	return &body
+	return c.Folders[0].files
 }
 
 func readTar(t *testing.T, data []byte, each func(h *tar.Header, content []byte)) {
@@ -57,10 +49,12 @@ func readTar(t *testing.T, data []byte, each func(h *tar.Header, content []byte)
 	}
 }
 
-// listPacked returns a line for each entry of a copy.
-func listPacked(t *testing.T, c Choice) (lines []string) {
+// listPacked returns a line for each entry of a choice's layer on a base.
+func listPacked(t *testing.T, c Choice, base ...filelist.Entry) (lines []string) {
 	t.Helper()
-	readTar(t, pack(t, c, false).Bytes(), func(h *tar.Header, content []byte) {
+	var layer bytes.Buffer
+	check(t, filesOf(c).planLayer(base).write(&layer, packedAt))
+	readTar(t, layer.Bytes(), func(h *tar.Header, content []byte) {
 		mode := h.FileInfo().Mode()
 		lines = append(lines, fmt.Sprintf("%s %d:%d %s %s%s", mode, h.Uid, h.Gid, h.Name, h.Linkname, content))
 		if !h.ModTime.Equal(packedAt) {
@@ -70,33 +64,30 @@ func listPacked(t *testing.T, c Choice) (lines []string) {
 	return lines
 }
 
-func TestASeedSaysWhatGitDoesNotVouchFor(t *testing.T) {
-	for disk, want := range map[string]string{
-		"+f x/p": `{"IsData":true}`,
-		"+x/f x/new/p x/a.log x/gone/cache/f": `{"Untracked":["gone/","new/"],"Ignored":["a.log","gone/cache/f"],` +
-			`"IgnoreFiles":{".":"*.log\n*.db\ncache\n"},"Path":"x"}`,
-	} {
-		s := stackOf(writeProject(t, strings.Fields(disk)...), "x")
-		s.Volumes, s.AllowsUntracked = []string{"shop_files-x"}, true
-
-		packed := listPacked(t, planOne(t, s))
-		if got := packed[len(packed)-1]; got != "-rw------- 0:0 .shoal-seed.json "+want {
-			t.Errorf("%s: got %s, want the note %s", disk, got, want)
-		}
+func TestALayerHasOnlyTheChanges(t *testing.T) {
+	dir := writeProject(t, "x/same/a", "x/sub/edited", "x/sub/same", "x/gone/a", "x/run", "x/kind/a")
+	var base []filelist.Entry
+	for _, e := range filesOf(planOne(t, stackOf(dir, "x:ro"))).listEntries() {
+		e.Path = path.Join("x", e.Path)
+		base = append(base, e)
 	}
-}
 
-func TestASeedFromACheckoutHasTheIgnoreRules(t *testing.T) {
-	dir := writeProject(t, "x/f", "x/sub/.gitignore", "other/.gitignore", ".git/")
-	writeFile(t, filepath.Join(dir, ".gitignore"), "/x/media")
-	check(t, os.Symlink("f", filepath.Join(dir, "x/.gitignore")))
+	check(t, os.RemoveAll(filepath.Join(dir, "x/gone")))
+	check(t, os.RemoveAll(filepath.Join(dir, "x/kind")))
+	check(t, os.Chmod(filepath.Join(dir, "x/run"), 0o700))
+	writeFile(t, filepath.Join(dir, "x/sub/edited"), "new")
+	writeFile(t, filepath.Join(dir, "x/kind"), "file")
 
-	s := stackOf(dir, "x")
-	s.Volumes, s.IsCheckout = []string{"shop_files-x"}, true
-
-	const want = `{"IgnoreFiles":{".":"/x/media","x/sub":"x/sub/.gitignore"},"Path":"x"}`
-	if packed := listPacked(t, planOne(t, s)); !strings.HasSuffix(packed[len(packed)-1], want) {
-		t.Errorf("got %s, want the note %s", packed[len(packed)-1], want)
+	want := []string{
+		"drwxr-xr-x 0:0 x ",
+		"-rw-r--r-- 0:0 x/kind file",
+		"-rwxr-xr-x 0:0 x/run x/run",
+		"drwxr-xr-x 0:0 x/sub ",
+		"-rw-r--r-- 0:0 x/sub/edited new",
+		"-rw------- 0:0 x/.wh.gone ",
+	}
+	if got := listPacked(t, planOne(t, stackOf(dir, "x:ro")), base...); !slices.Equal(got, want) {
+		t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
 
@@ -111,17 +102,17 @@ func TestPackFolder(t *testing.T) {
 	writeFile(t, filepath.Join(dir, "x/sub/.git/info/exclude"), "built\n")
 
 	s := stackOf(dir, "via")
-	s.Containers = map[string]swarm.ContainerSpec{"a": {User: "33:44"}}
+	s.SendsIgnored = new(false)
 	c := planOne(t, s)
 	want := []string{
-		"drwxr-xr-x 33:44 via ",
-		"drwxr-xr-x 33:44 via/empty ",
-		"-rw-r--r-- 33:44 via/kept.log x/kept.log",
-		"Lrwxr-xr-x 33:44 via/link /etc/passwd",
-		"-rwxr-xr-x 33:44 via/run x/run",
-		"drwxr-xr-x 33:44 via/sub ",
-		"-rw-r--r-- 33:44 via/sub/f x/sub/f",
-		"-rw-r--r-- 33:44 via/\xff x/\xff",
+		"drwxr-xr-x 0:0 via ",
+		"drwxr-xr-x 0:0 via/empty ",
+		"-rw-r--r-- 0:0 via/kept.log x/kept.log",
+		"Lrwxr-xr-x 0:0 via/link /etc/passwd",
+		"-rwxr-xr-x 0:0 via/run x/run",
+		"drwxr-xr-x 0:0 via/sub ",
+		"-rw-r--r-- 0:0 via/sub/f x/sub/f",
+		"-rw-r--r-- 0:0 via/\xff x/\xff",
 	}
 	if got := listPacked(t, c); !slices.Equal(got, want) {
 		t.Errorf("got:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -130,7 +121,7 @@ func TestPackFolder(t *testing.T) {
 		t.Errorf("warnings %q, want one about the pipe", c.Warnings)
 	}
 
-	inputs := c.Inputs(t.Context())
+	inputs := c.Inputs()
 	isInput := func(name string) bool { return slices.Contains(inputs, filepath.Join(dir, name)) }
 	if !isInput("via/run") || isInput("via/a.log") {
 		t.Errorf("inputs %q, want those that are copied", inputs)
@@ -139,10 +130,10 @@ func TestPackFolder(t *testing.T) {
 
 func TestPackFile(t *testing.T) {
 	dir := writeProject(t, "conf/a.conf", "project/")
-	s := stackOf(filepath.Join(dir, "project"), "../conf/a.conf")
-	s.Containers = map[string]swarm.ContainerSpec{"a": {User: "nginx"}}
+	s := stackOf(filepath.Join(dir, "project"), "../conf/a.conf:ro")
+	s.Specs["a"].TaskTemplate.ContainerSpec.User = "33:44"
 
-	want := []string{"-rw-r--r-- 0:0 __/conf/a.conf conf/a.conf"}
+	want := []string{"-rw-r--r-- 33:44 __/conf/a.conf conf/a.conf"}
 	if got := listPacked(t, planOne(t, s)); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -166,18 +157,7 @@ func TestHashIsStable(t *testing.T) {
 	check(t, os.Chtimes(filepath.Join(dir, "x/f"), packedAt, packedAt))
 
 	const want = "sha256:0e65e0b30bae05c699868f672b38a9236e573c06bc7198a714fd50aebd663fe3"
-	if got := planOne(t, stackOf(dir, "x:ro")).Hash; got != want {
+	if got := planOne(t, stackOf(dir, "x:ro")).copied.sourceHash; got != want {
 		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
-func TestCompressedStream(t *testing.T) {
-	c := planOne(t, stackOf(writeProject(t, "x"), "x"))
-	plain := pack(t, c, false)
-
-	r, err := gzip.NewReader(pack(t, c, true))
-	check(t, err)
-	if got, err := io.ReadAll(r); err != nil || !bytes.Equal(got, plain.Bytes()) {
-		t.Errorf("got %d bytes and %v, want the %d of the archive", len(got), err, plain.Len())
 	}
 }

@@ -2,7 +2,6 @@ package files
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -13,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/internal/lib/filelist"
 )
 
 // Permissions decides the modes and owners of a project's files in containers (ADR 94). The first rule that applies to
@@ -73,6 +73,15 @@ func (p *Permissions) findSetting(file string) (found compose.Permission) {
 	return found
 }
 
+// findAuthor returns who owns the project's files as containers would see them under Compose. Docker Desktop shows
+// them as any user's.
+func (p *Permissions) findAuthor() filelist.Owner {
+	if !p.hasLocal || runtime.GOOS != "linux" {
+		return filelist.Owner{}
+	}
+	return filelist.Owner{UID: p.author.UID, GID: p.author.GID}
+}
+
 // hasOtherOwner reports whether an entry belongs to a user or a group other than the deploying user's.
 func (p *Permissions) hasOtherOwner(e source.Entry) bool {
 	return e.UID != p.user || !slices.Contains(p.groups, e.GID)
@@ -92,20 +101,15 @@ type access struct {
 // applyPermissions sets the modes of the tree's entries, l.topMode and l.owners.
 func (l *listing) applyPermissions(ctx context.Context) error {
 	l.topMode, l.owners = defaultFolderMode, map[string]compose.Owner{}
-	if l.permissions == nil {
-		for i, e := range l.tree.Entries {
-			l.tree.Entries[i].Mode = packedMode(e.Mode)
-		}
-		return nil
-	}
-
 	top, err := readTop(l.Path)
 	if err != nil {
 		return describeReadError(err)
 	}
 
 	l.isHiddenSite = l.hidesWebPage(top)
-	isTracked := l.matchTracked(ctx)
+
+	// If a repository cannot be read, all entries count as tracked, so that the clone gives the same spec as the others.
+	isTracked := func(name string) bool { return !l.permissions.hasLocal || l.gitErr != nil || l.isTracked(name) }
 	apply := func(e source.Entry) fs.FileMode {
 		chosen := l.chooseAccess(e, isTracked(e.Path))
 		if chosen.owner != nil {
@@ -133,35 +137,6 @@ func readTop(file string) (source.Entry, error) {
 	top := source.Entry{Path: ".", Mode: info.Mode()}
 	top.UID, top.GID = source.OwnerOf(info)
 	return top, nil
-}
-
-// matchTracked returns a test for whether Git tracks an entry, or anything in it. If a repository cannot be read, all
-// entries count as tracked, so that the clone still gives the same spec as the others.
-func (l *listing) matchTracked(ctx context.Context) func(name string) bool {
-	all := func(string) bool { return true }
-	if !l.permissions.hasLocal {
-		return all
-	}
-
-	pattern := "."
-	if l.isFile && len(l.tree.Entries) > 0 {
-		pattern = l.tree.Entries[0].Path
-	}
-
-	tracked := map[string]bool{}
-	for _, dir := range append([]string{"."}, l.repositories...) {
-		names, err := listGitFiles(ctx, path.Join(l.tree.Root, dir), "--cached", "--", pattern)
-		if err != nil && !errors.Is(err, errNoRepository) {
-			return all
-		}
-
-		for _, name := range names {
-			for name = path.Join(dir, name); !tracked[name]; name = path.Dir(name) {
-				tracked[name] = true
-			}
-		}
-	}
-	return func(name string) bool { return tracked[name] }
 }
 
 // chooseAccess applies the rules of [Permissions] to an entry, and notes what the user should know about the result.

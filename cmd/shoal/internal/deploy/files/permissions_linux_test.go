@@ -76,9 +76,9 @@ func TestOnlyUnusualPermissionsChangeTheHash(t *testing.T) {
 		"x/=755 x/a=644": false, "x/=777 +x/a=600": false, "x/=777 x/a=644": true, "x/=755 x/a=600": true,
 	} {
 		s := stackWithModes(t, entries, "x:ro")
-		hash := planOne(t, s).Hash
-		s.Permissions = nil
-		if changes := hash != planOne(t, s).Hash; changes != wantsChange {
+		hash := planOne(t, s).copied.sourceHash
+		s.Permissions = NewPermissions(nil, "", true)
+		if changes := hash != planOne(t, s).copied.sourceHash; changes != wantsChange {
 			t.Errorf("%s: the hash changes: got %t, want %t", entries, changes, wantsChange)
 		}
 	}
@@ -99,8 +99,7 @@ func TestUntrackedFileKeepsAnotherOwner(t *testing.T) {
 	s := stackWithModes(t, "x/=755 +x/a=644 x/b=600", "x:ro")
 	s.Permissions.user++ // somebody else deploys
 
-	l, err := planOne(t, s).Copy.list(t.Context())
-	check(t, err)
+	l := planOne(t, s).copied
 	if owner, ok := l.owners["x/b"]; !ok || owner.UID != os.Getuid() || len(l.owners) != 1 {
 		t.Errorf("got the owners %v, want only that of x/b", l.owners)
 	}
@@ -116,24 +115,4 @@ func TestVolumeOfAnEmptyFolderHasItsMode(t *testing.T) {
 			t.Errorf("got %+v, want NoCopy and the mode 0777", o)
 		}
 	}
-}
-
-func TestUntrackedFileWithoutRO(t *testing.T) {
-	want := func(s Stack, text string) {
-		t.Helper()
-		if got := describePlan(t, s); !strings.Contains(got, text) {
-			t.Errorf("got %s, want %q in it", got, text)
-		}
-	}
-
-	want(stackWithModes(t, "keyfile=400", "keyfile"), "a=image rw")
-
-	s := stackWithModes(t, "acme.json=600", "acme.json")
-	want(s, "--allow untracked")
-	check(t, os.Truncate(s.Binds[0].Path, 0))
-	want(s, "a=volume rw shop_files-acme")
-
-	s = stackWithModes(t, "x/=755 +x/a=644 x/.env=644", "x")
-	writeFile(t, filepath.Join(s.Binds[0].Path, ".gitignore"), ".env")
-	want(s, "also mount ./x/.env:/t/.env:ro")
 }

@@ -1,17 +1,22 @@
 package files
 
 import (
-	"fmt"
+	"context"
+	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/docker/cli/cli/streams"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -73,11 +78,20 @@ func check(t *testing.T, err error) {
 
 // stackOf returns the stack shop, whose services a, b and so on each have one bind, SOURCE or SOURCE:ro, at /t.
 func stackOf(dir string, binds ...string) Stack {
-	s := Stack{Name: "shop", Permissions: NewPermissions(nil, "", true)}
+	s := Stack{
+		Name:        "shop",
+		Dir:         filepath.ToSlash(dir),
+		Specs:       map[string]swarm.ServiceSpec{},
+		HasWrites:   func(context.Context, *Folder) bool { return false },
+		Permissions: NewPermissions(nil, "", true),
+		Progress:    progress.New(streams.NewOut(io.Discard), io.Discard),
+	}
 	for i, text := range binds {
 		name, readOnly := strings.CutSuffix(text, ":ro")
+		service := string(rune('a' + i))
+		s.Specs[service] = swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{}}}
 		s.Binds = append(s.Binds, compose.Bind{
-			Service:  string(rune('a' + i)),
+			Service:  service,
 			Source:   name,
 			Path:     filepath.Join(dir, name),
 			Target:   "/t",
@@ -88,232 +102,221 @@ func stackOf(dir string, binds ...string) Stack {
 	return s
 }
 
-// describePlan returns a line for each mount with its note, and the warnings; or the error.
+// describePlan returns a line for each bind, with its mounts, the files that it brings, and its warnings or its error.
 func describePlan(t *testing.T, s Stack) string {
-	choices, err := Plan(t.Context(), s)
-	if err != nil {
-		return err.Error()
-	}
+	choices, _ := Plan(t.Context(), s)
 
-	var out strings.Builder
+	var lines []string
 	for _, c := range choices {
-		access := map[bool]string{true: "ro", false: "rw"}[c.Mount.ReadOnly]
-		fmt.Fprintf(&out, "%s=%s %s %s: %s\n", c.Bind.Service, c.Mount.Type, access, c.Mount.Source, c.Note)
-		for _, warning := range c.Warnings {
-			fmt.Fprintln(&out, warning)
+		if c.Err != nil {
+			lines = append(lines, c.Err.Error())
+			continue
 		}
+
+		words := []string{c.Bind.Service + "=" + string(c.Mount.Type)}
+		for _, m := range slices.Concat([]mount.Mount{c.Mount}, c.nestedMounts) {
+			if m.Type == mount.TypeVolume {
+				words = append(words, path.Join(m.Source, m.VolumeOptions.Subpath)+":"+m.Target)
+			} else if m.Source != "" {
+				words = append(words, m.Source)
+			}
+		}
+
+		listings := []*hashedListing{c.copied}
+		for _, f := range c.Folders {
+			listings = append(listings, f.files)
+		}
+		for _, l := range slices.DeleteFunc(listings, func(l *hashedListing) bool { return l == nil }) {
+			var names []string
+			for _, e := range l.tree.Entries {
+				names = append(names, e.Path)
+			}
+			words = append(words, l.Source+"["+strings.Join(names, " ")+"]")
+		}
+		lines = append(lines, strings.Join(slices.Concat(words, c.Warnings), " "))
 	}
-	return out.String()
+	return strings.Join(lines, "\n")
 }
 
 func TestPlan(t *testing.T) {
-	volume := mount.Mount{Type: mount.TypeVolume, Source: "shop_bind-x", Target: "/t"}
-	bind := mount.Mount{Type: mount.TypeBind, Source: "/srv/x", Target: "/t"}
-	copyOf := func(name string, readOnly bool) mount.Mount {
-		m := mount.Mount{Type: mount.TypeImage, Source: "old", Target: "/t", ReadOnly: readOnly}
-		m.ImageOptions = &mount.ImageOptions{Subpath: name}
-		return m
+	bare := cluster.Folder{Path: "x", Volume: "shop_bind-x", Subpath: "."}
+	usual := cluster.Folder{Path: "x", Volume: "shop_files-x", Subpath: "."}
+	writableCopy := cluster.CopyMount("x", "old", "/t")
+	writableCopy.ReadOnly = false
+	named := func(name string) mount.Mount {
+		options := &mount.VolumeOptions{Labels: map[string]string{cluster.LabelStack: "shop"}}
+		return mount.Mount{Type: mount.TypeVolume, Source: name, Target: "/t/n", VolumeOptions: options}
 	}
-	deployed := func(m mount.Mount) func(*Stack) {
-		return func(s *Stack) { s.Deployed = map[string][]mount.Mount{"a": {m}} }
+
+	type edit = func(*Stack)
+	exists := func(name string) edit {
+		return func(s *Stack) { s.Volumes = append(s.Volumes, cluster.VolumeStatus{Name: name}) }
 	}
-	inConsole := func(m mount.Mount) func(*Stack) {
-		return func(s *Stack) { deployed(m)(s); s.HasNoFolder = true }
-	}
-	withVolumeAt := func(target string) func(*Stack) {
-		mounts := []mount.Mount{{Target: "/t"}, {Type: mount.TypeVolume, Target: target}}
-		return func(s *Stack) { s.Containers = map[string]swarm.ContainerSpec{"a": {Mounts: mounts}} }
-	}
-	withSecret := func(name string) func(*Stack) {
-		return func(s *Stack) { s.SecretFiles = []string{filepath.Join(s.Binds[0].Path, name)} }
-	}
-	spread := func(s *Stack) { s.Spread = map[string]string{"a": "has several tasks"} }
-	allowed := func(s *Stack) { s.AllowsUntracked = true }
-	seeded := func(name string) mount.Mount {
-		options := &mount.VolumeOptions{NoCopy: true, Subpath: filledSubpath}
-		return mount.Mount{Type: mount.TypeVolume, Source: name, Target: "/t", VolumeOptions: options}
-	}
-	named := mount.Mount{Type: mount.TypeVolume, Source: "shop_files", Target: "/uploads"}
-	besideNamed := func(volumes string, mounts ...mount.Mount) func(*Stack) {
+	deployed := func(service string, m mount.Mount) edit {
 		return func(s *Stack) {
-			s.Containers = map[string]swarm.ContainerSpec{"a": {Mounts: []mount.Mount{named}}}
-			s.Deployed, s.Volumes = map[string][]mount.Mount{"a": mounts}, strings.Fields(volumes)
-		}
-	}
-	namesake := mount.Mount{Type: mount.TypeVolume, Source: "shop_bind-x", Target: "/uploads"}
-	external := func(s *Stack) {
-		s.Containers = map[string]swarm.ContainerSpec{"a": {Mounts: []mount.Mount{namesake}}}
-	}
-	besideNamesake := func(volumes string, mounts ...mount.Mount) func(*Stack) {
-		return func(s *Stack) {
-			besideNamed(volumes, mounts...)(s)
-			external(s)
-			labels := map[string]string{cluster.LabelStack: s.Name}
-			s.Containers["a"].Mounts[0].VolumeOptions = &mount.VolumeOptions{Labels: labels}
-		}
-	}
-	filled := func(isSame bool) func(*Stack) {
-		return func(s *Stack) {
-			s.Deployed = map[string][]mount.Mount{
-				"a": {seeded("shop_files-x"), copyOf("x", true)},
+			if s.Deployed == nil {
+				s.Deployed = map[string][]mount.Mount{}
 			}
-			s.Containers = map[string]swarm.ContainerSpec{"a": {}}
-			s.HasSource = func(string, string) bool { return isSame }
+			s.Deployed[service] = append(s.Deployed[service], m)
+			if m.Type == mount.TypeVolume {
+				exists(m.Source)(s)
+			}
 		}
 	}
-	leftBehind := func(s *Stack) { s.Volumes = []string{"shop_bind-x"} }
+	mounts := func(service string, f cluster.Folder) edit {
+		return deployed(service, f.Mount("shop", "/t", false, false))
+	}
+	remembers := func(f cluster.Folder) edit {
+		return func(s *Stack) { s.Before.Folders = append(s.Before.Folders, f); exists(f.Volume)(s) }
+	}
+	declares := func(m mount.Mount) edit {
+		return func(s *Stack) { s.Specs["a"].TaskTemplate.ContainerSpec.Mounts = []mount.Mount{m} }
+	}
+	replicated := func(labels map[string]string) edit {
+		return func(s *Stack) {
+			spec := s.Specs["a"]
+			spec.Mode.Replicated, spec.Labels = &swarm.ReplicatedService{Replicas: new(uint64(2))}, labels
+			s.Specs["a"] = spec
+		}
+	}
+	answers := func(yes bool) edit {
+		return func(s *Stack) { s.Ask = func(context.Context, string, string) (bool, error) { return yes, nil } }
+	}
+	written := func(s *Stack) { s.HasWrites = func(context.Context, *Folder) bool { return true } }
+	inConsole := func(s *Stack) { s.HasNoFolder = true }
 
 	for _, c := range []struct {
-		name, disk, binds string
-		setUp             func(*Stack)
-		want, warning     string
+		name, files, binds string
+		edits              []edit
+		// want is the whole plan, or else a part of it that ends in "…".
+		want string
 	}{
-		{"missing, read-only", "", "x:ro", nil, "a=tmpfs ro", "/t is an empty folder"},
-		{"empty, read-only", "x/", "x:ro", nil, "a=tmpfs ro", "/t is an empty folder"},
-		{"missing", "", "x", nil, "a=volume rw shop_bind-x: ./x is missing: volume shop_bind-x", ""},
-		{"missing file", "", "x.conf", nil, "a=volume rw", "if it is meant to be a file"},
-		{"missing conf.d", "", "conf.d", nil, "a=volume rw", ""},
-		{"placeholders", "+x/.gitkeep +x/README.md", "x", nil, "a=volume rw", ""},
-		{"dot files", "x/.htpasswd", "x", nil, "a=volume rw", "without its .htpasswd"},
-		{"dot files, read-only", "x/.htpasswd", "x:ro", nil, "a=image ro", ""},
-		{"read-only", "x/f", "x:ro", nil, "a=image ro : ./x is copied, read-only", ""},
-		{"tracked folder", "+x/f x/new x/a.log", "x", nil,
-			"a=image rw : ./x is copied without what Git ignores (a.log); writes to it are temporary", ""},
-		{"tracked file", "+x", "x", nil, "a=image rw", ""},
-		{"tracked dot file", "+.x", ".x", nil, "a=image rw", ""},
-		{"tracked database", "+x.db", "x.db", spread, "a=image rw",
-			"./x.db looks like data, and writes to a copy are lost"},
-		{"ignored database", "+f app.db", ".", spread, "a=image rw", "./app.db looks like data"},
-		{"a place for uploads", "+f +uploads/.gitkeep +src/storage/f", ".", spread, "a=image rw",
-			"a: ./uploads looks like"},
-		{"uploads in a volume", "+f +uploads/.gitkeep", ".", withVolumeAt("/t/uploads"), "a=image rw", ""},
-		{"a database's place", "+x/f", "x", func(s *Stack) { spread(s); s.Binds[0].Target = "/var/lib/x" },
-			"a=image rw", "like data"},
-		{"a secret's file", "x/f x/keys/db", "x:ro", withSecret("keys/db"), "a=image ro", "the secret ./x/keys/db"},
-		{"an ignored secret's file", "+x/f x/a.log", "x", withSecret("a.log"), "a=image rw", ""},
-		{"untracked file", "+f x", "x", nil, "a=image rw", ""},
-		{"untracked database", "+f x.db", "x.db", nil, "a=image ro", "looks like data"},
-		{"a name is no pattern", "+xy.db x*.db", "x*.db", nil, "a=image ro", "looks like data"},
-		{"untracked folder", "+f x/f", "x", nil,
-			"compose.yaml:7: error: service a: ./x may be data, as it is not tracked by Git: add :ro", ""},
-		{"no repository", "x/f", "x", nil, "may be data, as it is in no Git repository", ""},
-		{"data beside a placeholder", "+x/.gitkeep +x/README x/PG_VERSION", "x", nil, "may be data", ""},
-		{"whiteout", "x/.wh.f", "x:ro", nil, `"x/.wh.f" marks a deleted file`, ""},
-		{"required", "", "x", func(s *Stack) { s.Binds[0].MustExist = true }, "create_host_path is false", ""},
+		{"a read-only folder", "+x/f x/a.log", "x:ro", nil, "a=image x[a.log f]"},
+		{"a missing read-only folder", "", "x:ro", nil, "is missing or empty, so /t is an empty folder…"},
+		{
+			"a copy that is missing here", "", "x:ro", []edit{deployed("a", cluster.CopyMount("x", "old", "/t"))},
+			"a=image old …",
+		},
+		{"a missing folder", "", "x x:ro", nil, "a=volume shop_bind-x:/t\nb=volume shop_bind-x:/t"},
+		{"an empty folder", "x/", "x", nil, "a=volume shop_bind-x:/t"},
+		{"a folder without Git", "x/f x/a.db", "x", nil, "a=volume shop_files-x/files:/t x[a.db f]"},
+		{"a file, whatever Git says", "+f x.db", "x.db", nil, "a=volume shop_files-x_db..98b522fd/files:/t x.db[x.db]"},
+		{"the project", "+f", ".", nil, "a=volume shop_files/files:/t .[.gitignore f]"},
+		{"newly read-only", "x/f", "x:ro", []edit{mounts("a", usual)}, "a=image x[f] …"},
+		{
+			"newly read-only, with a container's writes", "x/f", "x:ro", []edit{mounts("a", usual), written},
+			"a=volume shop_files-x/files:/t x[f]",
+		},
 
-		{"a reader sees the writer's volume", "", "x:ro x", nil, "a=volume ro shop_bind-x", ""},
-		{"a reader of the parent", "", "x:ro x/db", nil, "b=volume rw shop_bind-x.db",
-			"./x shares no files with ./x/db"},
-		{"several services with the parent", "", "x x x/db", nil, "c=volume rw shop_bind-x.db",
-			"mount that where it is needed, in a or b"},
-		{"a reader of a part", "", "x/db:ro x", nil, "a=tmpfs", "./x/db shares no files with ./x,"},
-		{"a reader of the project's uploads", "+f +media/.gitkeep", ". media:ro", nil, "b=image ro",
-			"./media shares no files with ., which is the volume shop_files"},
-		{"a writer of the project's uploads", "+f +media/.gitkeep", ". media", nil, "b=volume rw",
-			". shares no files with ./media,"},
-		{"the project's settings", "+conf/f +media/.gitkeep", ". conf:ro", nil, "b=image ro", ""},
-		{"a database beside the code", "+f +media/.gitkeep", ". data",
-			func(s *Stack) { s.Binds[1].Target = "/var/lib/mysql" }, "b=volume rw", ""},
-		{"a backup of the project", "+f", ".:ro db", nil, "a=image ro", ". shares no files with ./db,"},
-		{"read-only code", "+f", ".:ro db", func(s *Stack) { s.Built = map[string]bool{"a": true} }, "a=image ro", ""},
+		{"another repository", "x/p/.git/HEAD", "x", nil, "Git ignores (./x/p/.git): to send them…"},
+		{"another repository to leave", "x/p/.git/HEAD", "x", []edit{answers(false)}, "a=volume shop_files-x/files:/t x[p]"},
+		{
+			"another repository to send", "+f p/.git/HEAD", ".", []edit{answers(true)},
+			"a=volume shop_files/files:/t .[.gitignore f p p/.git p/.git/HEAD]",
+		},
+		{"ignored files", "+x/f x/a.db", "x", nil, "Git ignores (./x/a.db): to send them, add --allow untracked…"},
+		{"an ignored folder", "+f cache/a", "cache", nil, "./cache has files that Git ignores (./cache)…"},
+		{"an empty ignored folder", "+x/f x/cache/", "x", nil, "a=volume shop_files-x/files:/t x[cache f]"},
+		{"ignored files to send", "+x/f x/a.db", "x", []edit{answers(true)}, "a=volume shop_files-x/files:/t x[a.db f]"},
+		{"ignored files to leave", "+x/f x/a.db", "x", []edit{answers(false)}, "a=volume shop_files-x/files:/t x[f]"},
+		{"an ignored folder to leave", "+f cache/a", "cache", []edit{answers(false)}, "a=volume shop_bind-cache:/t"},
+		{
+			"a stored answer", "+x/f x/a.db", "x",
+			[]edit{remembers(cluster.Folder{Path: "x", Volume: usual.Volume, Subpath: ".", SendsIgnored: new(false)})},
+			"a=volume shop_files-x/files:/t x[f]",
+		},
+		{
+			"files ignore", "x/f x/g", "x", []edit{func(s *Stack) { s.Before.Ignored = []string{"x/g"} }},
+			"a=volume shop_files-x/files:/t x[f]",
+		},
 
-		{"shared", "+x/f", "x:ro x", nil, "a=volume ro shop_files-x: ./x fills", ""},
-		{"shared by replicas", "+x/f", "x:ro x",
-			func(s *Stack) { s.Spread = map[string]string{"b": "has several tasks"} },
-			"b=image rw", "do not see each other's writes"},
-		{"settings of one service", "+x/f", "x",
-			func(s *Stack) { s.NotCode = map[string]bool{"x": true} }, "a=volume rw shop_files-x", ""},
-		{"code of one service", "+x/f", "x", nil, "a=image rw", ""},
-		{"shared settings", "+x", "x x", nil, "a=image rw", ""},
-		{"code with data", "+f +uploads/.gitkeep", ".", nil, "a=volume rw shop_files:", ""},
-		{"untracked", "x/f", "x", nil, "with --allow untracked", ""},
-		{"untracked and allowed", "x/f", "x", allowed, "a=volume rw shop_files-x", ""},
-		{"untracked and unchanged", "x/f", "x", filled(true), "a=volume rw shop_files-x", ""},
-		{"untracked and changed", "x/f", "x", filled(false), "is not as deployed", ""},
-		{"a filled volume stays", "+x/f", "x", filled(false), "./x fills", ""},
-		{"also without its source", "", "x", filled(false), "a=volume rw shop_files-x", "stays as it is"},
-		{"and without its stack", "+x/f", "x", func(s *Stack) { s.Volumes = []string{"shop_files-x"} }, "./x fills", ""},
-		{"but gives way to :ro", "+x/f", "x:ro", filled(false), "a=image ro", "whose data is kept"},
+		{
+			"a reader in a writer", "x/f x/y/g", "x x/y:ro", nil,
+			"a=volume shop_files-x/files:/t x[f] x/y[g]\nb=volume shop_files-x/files/y:/t x/y[g]",
+		},
+		{
+			"a writer in a reader", "x/f", "x:ro x/y", nil,
+			"a=image shop_bind-x.y:/t/y x[f]\nb=volume shop_bind-x.y:/t",
+		},
+		{
+			"a writer that another mount hides", "x/f", "x:ro x/n", []edit{declares(named("other"))},
+			"a=image x[f]\nb=volume shop_bind-x.n:/t",
+		},
+		{
+			"a writer behind a profile", "", "x:ro",
+			[]edit{func(s *Stack) { s.InactiveBinds = []compose.Bind{{Source: "x"}} }}, "a=volume shop_bind-x:/t",
+		},
+		{
+			"a writer that has left the files", "x/f", "x:ro", []edit{mounts("z", usual)},
+			"a=volume shop_files-x/files:/t x[f]",
+		},
+		{"all mounts become read-only", "x/f", "x:ro", []edit{mounts("a", usual)}, "a=image x[f] …"},
+		{"the volume has the only files", "", "x:ro", []edit{mounts("a", bare)}, "a=volume shop_bind-x:/t"},
 
-		{"a named volume has the name", "+f +a.db", ".", besideNamed(""), "a=volume rw shop_files.seeded:", ""},
-		{"and is deployed", "+f +a.db", ".", besideNamed("shop_files", named), "a=volume rw shop_files.seeded:", ""},
-		{"and both outlast their stack", "+f", ".", besideNamed("shop_files shop_files.seeded"),
-			"a=volume rw shop_files.seeded:", ""},
-		{"the other name stays", "+f", ".", deployed(seeded("shop_files.seeded")), "rw shop_files.seeded:", ""},
-		{"a copy stays beside it", "+f", ".", besideNamed("shop_files", named, copyOf("_", false)), "a=image rw", ""},
-		{"also without its stack", "+f", ".", besideNamed("shop_files"), "a=image rw", ""},
-		{"or if the file drops it", "+f", ".", deployed(named), "a=image rw", ""},
-		{"one volume for both stays", "+f", ".", besideNamed("shop_files", named, seeded("shop_files")),
-			"a=volume rw shop_files:", "also a named volume"},
-		{"and outlasts its stack", "+f +a.db", ".", besideNamed("shop_files"),
-			"a=volume rw shop_files:", "also a named volume"},
+		{"a first file", "x/f", "x", []edit{mounts("a", bare)}, "a=volume shop_bind-x:/t x[f]"},
+		{"after down", "", "x", []edit{exists(usual.Volume)}, "a=volume shop_files-x/files:/t"},
+		{"a narrower mount", "", "x/y", []edit{remembers(bare)}, "a=volume shop_bind-x/y:/t"},
+		{"a narrower mount than in 0.7.0", "", "x/y", []edit{mounts("a", usual)}, "a=volume shop_files-x/files/y:/t"},
+		{"a new parent", "f", ".", []edit{remembers(bare)}, "a=volume shop_files/files:/t shop_bind-x:/t/x .[f]"},
+		{
+			"a parent that has not shown the data", "f", ".:ro x",
+			[]edit{deployed("a", cluster.CopyMount(".", "old", "/t")), mounts("b", bare)},
+			"./ would show the data of ./x at /t/x, as it does under Compose: mount less, or add --allow data…",
+		},
+		{"a writable copy", "", "x", []edit{deployed("a", writableCopy)}, "a=volume shop_files-x/files:/t"},
 
-		{"a named volume is called bind-x", "", "x", besideNamesake(""), "rename that volume", ""},
-		{"and came first", "", "x", besideNamesake("shop_bind-x", namesake), "rename that volume", ""},
-		{"or second", "", "x", besideNamesake("shop_bind-x", volume), "rename that volume", ""},
-		{"or is external", "", "x", external, "a=volume rw shop_bind-x", ""},
-		{"both stay merged", "", "x", besideNamesake("shop_bind-x", volume, namesake),
-			"a=volume rw shop_bind-x", "also a named volume"},
-		{"even without their stack", "", "x", besideNamesake("shop_bind-x"),
-			"a=volume rw shop_bind-x", "also a named volume"},
-		{"a copy stays beside bind-x", "+x/f", "x", besideNamesake("shop_bind-x", namesake, copyOf("x", false)),
-			"a=image rw", ""},
-		{"and so does a seeded volume", "+x/f", "x", besideNamesake("shop_bind-x shop_files-x"),
-			"a=volume rw shop_files-x", ""},
+		{"a named volume files", "f", ".", []edit{declares(named("shop_files"))}, "a=volume shop_files.seeded/files:/t .[f]"},
+		{"a named volume bind-x", "", "x", []edit{declares(named(bare.Volume))}, "a=volume shop_files-x/files:/t"},
 
-		{"a volume stays", "+x/f", "x", deployed(volume), "a=volume rw shop_bind-x", "./x is not copied"},
-		{"a volume outlasts its stack", "+x/f", "x", leftBehind, "a=volume rw shop_bind-x", "./x is not copied"},
-		{"a volume is read", "", "x:ro", deployed(volume), "a=volume ro shop_bind-x", ""},
-		{"a volume gives way to :ro", "x/f", "x:ro", deployed(volume), "a=image ro", "whose data is kept"},
-		{"a volume gives way to a file", "x", "x", deployed(volume), "a=image rw", "whose data is kept"},
-		{"a copy is kept", "", "x", deployed(copyOf("x", false)), "a=image rw old", "deployed copy is kept"},
-		{"a kept copy stays read-only", "", "x", deployed(copyOf("x", true)), "a=image ro old", "copy is kept"},
-		{"a copy is emptied", "x/", "x:ro", deployed(copyOf("x", true)), "a=tmpfs ro", "empty folder"},
-		{"another source's copy is not kept", "", "x", deployed(copyOf("y", false)), "a=volume rw", ""},
-		{"a file stays writable without Git", "x", "x", deployed(copyOf("x", false)), "a=image rw", ""},
-		{"a bind does not become a volume", "", "x", deployed(bind), "would replace the deployed bind of /srv/x", ""},
-		{"a bind does not become empty", "", "x:ro", deployed(bind), "would replace the deployed bind", ""},
-		{"a bind becomes a copy", "+x/f", "x", deployed(bind), "a=image rw", "writes are not kept in /srv/x"},
+		{"replicas", "x/f", "x", []edit{replicated(nil)}, "but a has several tasks: add :ro if nothing writes there…"},
+		{"replicas that read", "x/f", "x:ro x", []edit{replicated(nil)}, "a=volume shop_files-x/files:/t x[f]…"},
+		{
+			"replicas that may share", "", "x", []edit{replicated(map[string]string{cluster.LabelOverlap: "true"})},
+			"a=volume shop_bind-x:/t",
+		},
+		{"replicas that have the volume", "", "x", []edit{replicated(nil), mounts("a", bare)}, "a=volume shop_bind-x:/t"},
+		{"replicas with copies", "", "x", []edit{replicated(nil), deployed("a", writableCopy)}, "has several tasks…"},
 
-		{"the console keeps a copy", "x/f", "x:ro", inConsole(copyOf("x", true)), "a=image ro old", ""},
-		{"the console keeps a volume", "x", "x", inConsole(volume), "a=volume rw shop_bind-x", ""},
-		{"the console keeps an empty folder", "x/f", "x:ro",
-			inConsole(mount.Mount{Type: mount.TypeTmpfs, Target: "/t"}), "a=tmpfs ro", ""},
-		{"the console copies nothing", "x/f", "x:ro", inConsole(mount.Mount{}), "the console has no folder", ""},
-		{"the console guesses no volume", "", "x", inConsole(copyOf("y", false)), "the console has no folder", ""},
+		{"a new path in the console", "x/f", "x", []edit{inConsole}, "the console has no folder…"},
+		{
+			"a deployed path in the console", "x/f", "x", []edit{inConsole, mounts("a", usual)},
+			"a=volume shop_files-x/files:/t",
+		},
+		{
+			"a host folder", "", "x", []edit{deployed("a", mount.Mount{Type: mount.TypeBind, Source: "/srv/x", Target: "/t"})},
+			"would replace the deployed bind of /srv/x…",
+		},
+		{
+			"a secret", "x/key", "x", []edit{func(s *Stack) { s.SecretFiles = []string{s.localPath("x/key")} }},
+			"lies unencrypted on the nodes, and holds the secret ./x/key…",
+		},
+		{
+			"a withheld file", "x/.env", "x:ro", []edit{func(s *Stack) { s.Withheld = []string{s.localPath("x/.env")} }},
+			"would give .env to the preview…",
+		},
+		{"create_host_path", "", "x", []edit{func(s *Stack) { s.Binds[0].MustExist = true }}, "create_host_path is false…"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := stackOf(writeProject(t, strings.Fields(c.disk)...), strings.Fields(c.binds)...)
-			if c.setUp != nil {
-				c.setUp(&s)
+			s := stackOf(writeProject(t, strings.Fields(c.files)...), strings.Fields(c.binds)...)
+			for _, edit := range c.edits {
+				edit(&s)
 			}
 
-			got := describePlan(t, s)
-			warns := strings.Contains(got, "warning:")
-			if !strings.Contains(got, c.want) || !strings.Contains(got, c.warning) || warns != (c.warning != "") {
-				t.Errorf("got:\n%s\nwant %q, and the warning %q", got, c.want, c.warning)
+			part, isPart := strings.CutSuffix(c.want, "…")
+			if got := describePlan(t, s); got != c.want && (!isPart || !strings.Contains(got, part)) {
+				t.Errorf("got:\n%s\nwant:\n%s", got, c.want)
 			}
 		})
 	}
 }
 
 func TestADatabaseThatIsMountedAlone(t *testing.T) {
-	for _, c := range []struct {
-		name, content string
-		warns         bool
-	}{
-		{"a.db", "", true},
-		{"a.sqlite3", "SQLite format 3\x00 and its pages", true},
-		{"example.com.db", "$ORIGIN example.com.", false},
-		{"acme.json", "", false},
-	} {
-		s := stackOf(writeProject(t, "+"+c.name), c.name)
-		s.Binds[0].Target = "/data/" + c.name
-		writeFile(t, s.Binds[0].Path, c.content)
+	for content, warns := range map[string]bool{"SQLite format 3\x00 and its pages": true, "$ORIGIN example.com.": false} {
+		s := stackOf(writeProject(t, "a.db"), "a.db")
+		writeFile(t, s.Binds[0].Path, content)
 
-		got := describePlan(t, s)
-		if !strings.Contains(got, "a=volume rw") || strings.Contains(got, c.name+"-wal") != c.warns {
-			t.Errorf("%s: got %s, want a volume, and a warning: %t", c.name, got, c.warns)
+		if got := describePlan(t, s); strings.Contains(got, "WAL mode") != warns {
+			t.Errorf("%q: got %s, want a warning: %t", content, got, warns)
 		}
 	}
 }
@@ -322,7 +325,7 @@ func TestPlanWithoutGitProgram(t *testing.T) {
 	dir := writeProject(t, "+x/f")
 	t.Setenv("PATH", t.TempDir())
 
-	wanted := map[string]string{"x": "no git program is installed", "x/f": "a=image rw", "x:ro": "a=image ro"}
+	wanted := map[string]string{"x": "no git program is installed", "x/f": "a=volume", "x:ro": "a=image"}
 	for bind, want := range wanted {
 		if got := describePlan(t, stackOf(dir, bind)); !strings.Contains(got, want) {
 			t.Errorf("%s: got %q, want %q", bind, got, want)
@@ -331,10 +334,10 @@ func TestPlanWithoutGitProgram(t *testing.T) {
 }
 
 func TestPlanInGitHook(t *testing.T) {
-	dir := writeProject(t, "+f", "data/PG_VERSION")
+	dir := writeProject(t, "+f", "data/a.db")
 	t.Setenv("GIT_DIR", filepath.Join(dir, ".git"))
 
-	if got := describePlan(t, stackOf(dir, "data")); !strings.Contains(got, "may be data") {
+	if got := describePlan(t, stackOf(dir, "data")); !strings.Contains(got, "Git ignores (./data)") {
 		t.Errorf("got %q, want a refusal", got)
 	}
 }
@@ -368,7 +371,7 @@ func TestVolumeName(t *testing.T) {
 		"../data": "shop_bind-_.data..2af35ddd",
 		"größe":   "shop_bind-gr_e..d353a267",
 	} {
-		if got := volumeName("shop", name); got != want {
+		if got, _, _ := nameVolumes("shop", name); got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}
 	}

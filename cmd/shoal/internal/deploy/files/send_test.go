@@ -18,14 +18,16 @@ func TestFindImage(t *testing.T) {
 		{Image: cluster.Image{ID: "lost", Sources: []string{"4"}}},
 	}
 
-	s := stackOf("/project", "x")
-	s.Deployed = map[string][]mount.Mount{
-		"a": {{Source: repository + "own", Target: "/t"}},
+	own := mount.Mount{Source: repository + "own", Target: "/t"}
+	s := &Sender{Stack: stackOf("/project", "x"), images: images}
+	s.Stack.Deployed = map[string][]mount.Mount{
+		"a": {own},
 		"b": {{Source: repository + "b's"}, {Source: repository + "lost"}},
 	}
 
 	for hash, want := range map[string]string{"1": repository + "own", "2": "", "3": repository + "b's", "4": ""} {
-		if got := s.findImage(&Choice{Bind: s.Binds[0], Hash: hash}, images); got != want {
+		got := s.findImage(&hashedListing{sourceHash: hash}, own, func(mount.Mount) bool { return true })
+		if got != want {
 			t.Errorf("the Source %s: got %q, want %q", hash, got, want)
 		}
 	}

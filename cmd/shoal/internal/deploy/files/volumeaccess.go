@@ -10,12 +10,17 @@ import (
 
 // imitateFolder makes the volume for an empty or missing folder start as a bind of that folder would: without the
 // image's files, and with the folder's mode and owner.
-func (p *planner) imitateFolder(ctx context.Context, c *Choice, s origin) error {
+func (p *planner) imitateFolder(ctx context.Context, c *Choice, f *Folder) error {
 	options := c.Mount.VolumeOptions
-	options.NoCopy = true
+
+	// On the client the folder is the user's own, which is why the service has that user.
+	if uid, gid := ownerOf(p.Specs[c.Bind.Service].TaskTemplate.ContainerSpec.User); uid != 0 && !c.Bind.ReadOnly {
+		options.Labels[cluster.LabelOwner] = fmt.Sprintf("%d:%d", uid, gid)
+	}
 
 	// The data is on a node by now. A clone without the folder, or with its own data there, must not restart the service.
-	if deployed := p.stack.findDeployed(c.Bind); deployed.Source == s.volume && deployed.VolumeOptions != nil {
+	deployed := p.findMount(c.Bind.Service, c.Bind.Target)
+	if deployed.Source == f.Volume && deployed.VolumeOptions != nil {
 		options.NoCopy = deployed.VolumeOptions.NoCopy
 		for _, key := range []string{cluster.LabelMode, cluster.LabelOwner} {
 			if labels := deployed.VolumeOptions.Labels; labels[cluster.LabelMode] != "" && labels[key] != "" {
@@ -24,11 +29,11 @@ func (p *planner) imitateFolder(ctx context.Context, c *Choice, s origin) error 
 		}
 	}
 
-	setting := p.stack.Permissions.findSetting(c.Bind.Source)
+	setting := p.Permissions.findSetting(c.Bind.Source)
 	mode, owner := setting.Mode, setting.Owner
-	if s.kind == emptyFolder || s.kind == blankFolder {
+	if f.kind == emptyFolder {
 		l := &listing{
-			Copy: Copy{Source: c.Bind.Source, Path: c.Bind.Path, permissions: p.stack.Permissions},
+			Copy: p.describeCopy(c.Bind.Source, f.kind, nil),
 			tree: &source.Tree{Root: c.Bind.Path},
 		}
 		if err := l.applyPermissions(ctx); err != nil {

@@ -1,17 +1,14 @@
 package source
 
 import (
-	"archive/tar"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -123,52 +120,4 @@ func (t *Tree) combine(sums []sum) string {
 		fmt.Fprintf(h, "%s\x00%o\x00%s\x00%s", e.Path, uint32(e.Mode), e.Link, sums[i][:])
 	}
 	return fmt.Sprintf("sha256:%x", h.Sum(nil))
-}
-
-// Pack writes the entries to w with root as their owner, and leaves w open. adjust, if set, may change each header,
-// except its size. Pack returns the hash of what it wrote, which is that of [Tree.Hash] unless a file has changed.
-func (t *Tree) Pack(w *tar.Writer, adjust func(*tar.Header)) (string, error) {
-	sums := make([]sum, len(t.Entries))
-	buffer := make([]byte, bufferSize)
-	for i, e := range t.Entries {
-		header := e.header()
-		if adjust != nil {
-			adjust(header)
-		}
-
-		err := w.WriteHeader(header)
-		if err == nil && e.Mode.IsRegular() {
-			sums[i], err = t.copyFile(w, e, buffer)
-		}
-		if err != nil {
-			return "", err
-		}
-	}
-
-	return t.combine(sums), nil
-}
-
-func (e Entry) header() *tar.Header {
-	h := &tar.Header{
-		Typeflag: tar.TypeReg,
-		Name:     e.Path,
-		Linkname: e.Link,
-		Size:     e.Size,
-		Mode:     int64(e.Mode.Perm()),
-		ModTime:  e.ModTime.Truncate(time.Second),
-	}
-	switch e.Mode.Type() {
-	case fs.ModeDir:
-		h.Typeflag, h.Name = tar.TypeDir, e.Path+"/"
-	case fs.ModeSymlink:
-		h.Typeflag = tar.TypeSymlink
-	}
-
-	for i, flag := range []fs.FileMode{fs.ModeSticky, fs.ModeSetgid, fs.ModeSetuid} {
-		if e.Mode&flag != 0 {
-			h.Mode |= 0o1000 << i
-		}
-	}
-
-	return h
 }

@@ -1,14 +1,11 @@
 package source
 
 import (
-	"archive/tar"
-	"bytes"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,7 +34,7 @@ func newFolder(t *testing.T) string {
 
 func mustScan(t *testing.T, dir string) *Tree {
 	t.Helper()
-	tree, err := Scan(t.Context(), dir, nil, 1<<30)
+	tree, err := Scan(t.Context(), dir, nil, Limit{1 << 30, 1 << 20})
 	check(t, err)
 	return tree
 }
@@ -82,33 +79,17 @@ func TestTheSourceIsTheSameInEveryVersion(t *testing.T) {
 	}
 }
 
-func TestPackReturnsTheHashOfWhatItWrote(t *testing.T) {
+func TestWriteFileNoticesAChange(t *testing.T) {
 	dir := newFolder(t)
-	check(t, os.Chmod(filepath.Join(dir, "app"), 0o755|fs.ModeSetuid))
 	tree := mustScan(t, dir)
-	check(t, os.WriteFile(filepath.Join(dir, "lib", "a"), []byte("changed\n"), 0))
+	hashOf(t, tree)
+	check(t, tree.WriteFile(io.Discard, 0))
 
-	var archive bytes.Buffer
-	got, err := tree.Pack(tar.NewWriter(&archive), nil)
-	if want := hashOf(t, mustScan(t, dir)); got != want || err != nil {
-		t.Errorf("got %s, %v; want %s", got, err, want)
-	}
-
-	var names []string
-	r := tar.NewReader(&archive)
-	for h, err := r.Next(); err == nil; h, err = r.Next() {
-		names = append(names, h.Name+h.Linkname)
-		if h.Name == "app" && h.Mode != 0o4755 {
-			t.Errorf("got the mode %o, want 4755", h.Mode)
+	for _, content := range []string{"1", "same"} {
+		check(t, os.WriteFile(filepath.Join(dir, "app"), []byte(content), 0))
+		if err := tree.WriteFile(io.Discard, 0); err == nil || !strings.Contains(err.Error(), "changed") {
+			t.Errorf("with the content %q: got %v, want an error", content, err)
 		}
-	}
-	if want := []string{"app", "lib/", "lib/a", "linklib/a"}; !slices.Equal(names, want) {
-		t.Errorf("got %q, want %q", names, want)
-	}
-
-	check(t, os.Truncate(filepath.Join(dir, "app"), 1))
-	if _, err := tree.Pack(tar.NewWriter(io.Discard), nil); err == nil || !strings.Contains(err.Error(), "changed") {
-		t.Errorf("with a shorter file: got %v, want an error", err)
 	}
 }
 
@@ -121,7 +102,7 @@ func TestModesOfWindows(t *testing.T) {
 }
 
 func TestTooLargeNamesTheLargestParts(t *testing.T) {
-	_, err := Scan(t.Context(), newFolder(t), nil, 10)
+	_, err := Scan(t.Context(), newFolder(t), nil, Limit{10, 10})
 	const want = "has 12B, more than the limit of 10B; the largest parts are lib/ (8B), app (4B)"
 	if _, ok := errors.AsType[*TooLargeError](err); !ok || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)

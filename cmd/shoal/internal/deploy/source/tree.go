@@ -4,7 +4,7 @@
 //  1. [Scan] lists a folder, or one file, as a [Tree], and refuses one that is too large.
 //  2. [Tree.Hash] covers paths, modes, link targets and content, but neither times nor owners.
 //  3. [Of] adds the options by which the image is made, and gives the Source.
-//  4. If no image has it, [Tree.Pack] writes the files as a tar archive, or [Tree.WriteFile] one of them.
+//  4. If no image has it, [Tree.WriteFile] writes the files that the node lacks.
 //
 // Content is never converted, so a checkout with other line ends is another Source.
 package source
@@ -23,12 +23,14 @@ import (
 	"strings"
 	"time"
 
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// maxEntries limits the files and folders of a [Tree].
-const maxEntries = shoalapi.MaxBuildFiles
+// Limit bounds the bytes of a [Tree], and its files and folders.
+type Limit struct {
+	Size    int64
+	Entries int
+}
 
 // Tree is a list of files on this machine.
 type Tree struct {
@@ -68,9 +70,9 @@ const (
 type Filter func(name string, isDir bool) Choice
 
 // Scan lists what filter takes of a folder, or everything if filter is nil. If root is a file, the tree has that one
-// entry. Only root itself is followed if it is a link. Sockets, pipes and devices are left out. With more than limit
-// bytes, Scan returns a [*TooLargeError].
-func Scan(ctx context.Context, root string, filter Filter, limit int64) (*Tree, error) {
+// entry. Only root itself is followed if it is a link. Sockets, pipes and devices are left out. Past the limit,
+// Scan returns a [*TooLargeError].
+func Scan(ctx context.Context, root string, filter Filter, limit Limit) (*Tree, error) {
 	root, err := filepath.EvalSymlinks(root)
 	if err != nil {
 		return nil, err
@@ -81,7 +83,7 @@ func Scan(ctx context.Context, root string, filter Filter, limit int64) (*Tree, 
 		return nil, err
 	}
 
-	s := &scanner{tree: &Tree{Root: root, scannedAt: time.Now()}, filter: filter}
+	s := &scanner{tree: &Tree{Root: root, scannedAt: time.Now()}, filter: filter, limit: limit}
 	if info.IsDir() {
 		err = s.addContent(ctx, "")
 	} else {
@@ -92,7 +94,7 @@ func Scan(ctx context.Context, root string, filter Filter, limit int64) (*Tree, 
 		return nil, err
 	}
 
-	if s.tree.Size > limit || len(s.tree.Entries) > maxEntries {
+	if s.tree.Size > limit.Size || len(s.tree.Entries) > limit.Entries {
 		return nil, newTooLargeError(s.tree, limit)
 	}
 
@@ -102,6 +104,7 @@ func Scan(ctx context.Context, root string, filter Filter, limit int64) (*Tree, 
 type scanner struct {
 	tree   *Tree
 	filter Filter
+	limit  Limit
 }
 
 // addContent adds what is in a folder, sorted by name.
@@ -120,7 +123,7 @@ func (s *scanner) addContent(ctx context.Context, dir string) error {
 		if s.filter != nil {
 			choice = s.filter(name, child.IsDir())
 		}
-		if choice == Skip || choice == Search && !child.IsDir() || len(s.tree.Entries) > maxEntries {
+		if choice == Skip || choice == Search && !child.IsDir() || len(s.tree.Entries) > s.limit.Entries {
 			continue
 		}
 
@@ -197,12 +200,12 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("has %s; the largest parts are %s", e.excess, strings.Join(e.largest, ", "))
 }
 
-func newTooLargeError(t *Tree, limit int64) *TooLargeError {
+func newTooLargeError(t *Tree, limit Limit) *TooLargeError {
 	weigh, format := func(e Entry) int64 { return e.Size }, text.Size
-	excess := fmt.Sprintf("%s, more than the limit of %s", text.Size(t.Size), text.Size(limit))
-	if t.Size <= limit {
+	excess := fmt.Sprintf("%s, more than the limit of %s", text.Size(t.Size), text.Size(limit.Size))
+	if t.Size <= limit.Size {
 		weigh, format = func(Entry) int64 { return 1 }, func(n int64) string { return fmt.Sprint(n, " files") }
-		excess = fmt.Sprintf("more than the limit of %d files", maxEntries)
+		excess = fmt.Sprintf("more than the limit of %d files", limit.Entries)
 	}
 
 	weights := map[string]int64{}

@@ -1,0 +1,46 @@
+package stacks_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+)
+
+func TestAnOperatorReachesOnlyTheFoldersOfTheirStack(t *testing.T) {
+	w := newTwoStacks(t)
+	w.want(w.deploy(w.root, "bank_files", onTask(`"ContainerSpec":{"Image":"app",
+		"Mounts":[{"Type":"volume","Source":"shop_files-taken","Target":"/t"}]}`)), "")
+
+	for _, c := range []struct{ stack, volume, action, want string }{
+		{"shop", "shop_files-data", "pull", "<nil>"},
+		{"bank", "bank_files-data", "state", "operator:bank"},
+		{"shop", "bank_files-data", "pull", "holds no ./ mount of stack shop"},
+		{"shop", "shop_db", "push", "holds no ./ mount of stack shop"},
+		{"shop", "shop_files-taken", "pull", "need an admin"},
+		{"shop", "shop_files-new", "upload", "cannot take a folder"},
+	} {
+		err := w.AllowFolderUse(w.vera, c.stack, c.volume, "unknown", c.action)
+		if !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%s of %s: got %v, want %q", c.action, c.volume, err, c.want)
+		}
+	}
+}
+
+func TestTheFolderOfAnAdminOnlyServiceNeedsAnAdmin(t *testing.T) {
+	w := newTwoStacks(t)
+	w.want(w.deploy(w.root, "shop_vpn", onContainer(`"Image":"app","CapabilityAdd":["CAP_NET_ADMIN"],
+		"Mounts":[{"Type":"volume","Source":"shop_files-conf","Target":"/t"}]`)), "")
+
+	stack := &cluster.Stack{ID: "shop"}
+	stack.Project.Folders = []cluster.Folder{{Path: "conf", Volume: "shop_files-conf", Subpath: "."}}
+	w.put(store.Create(stack))
+
+	ignored := shoalapi.IgnoredFiles{Paths: []string{"conf/up.sh"}}
+	w.want(w.AllowFolderUse(w.anna, "shop", "shop_files-conf", "node", "push"), "need an admin")
+	w.want(w.IgnoreFiles(w.anna, "shop", ignored), "need an admin")
+	w.want(w.IgnoreFiles(w.root, "shop", ignored), "")
+}

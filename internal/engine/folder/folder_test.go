@@ -1,0 +1,490 @@
+package folder
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"pgregory.net/rapid"
+
+	"shoal.dev/shoal/internal/lib/filelist"
+)
+
+// files has the content of each file, by path. A value that begins with "->" is a link.
+type files map[string]string
+
+type testingT interface {
+	Helper()
+	Fatalf(format string, args ...any)
+	Context() context.Context
+}
+
+func check(t testingT, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%v", err)
+	}
+}
+
+func writeFiles(t testingT, dir string, all files) {
+	t.Helper()
+	for name, content := range all {
+		file := filepath.Join(dir, name)
+		check(t, os.MkdirAll(filepath.Dir(file), 0o755))
+		if target, isLink := strings.CutPrefix(content, "->"); isLink {
+			check(t, os.Symlink(target, file))
+		} else {
+			check(t, os.WriteFile(file, []byte(content), 0o644))
+		}
+	}
+}
+
+func readFiles(t testingT, dir string) files {
+	t.Helper()
+	all := files{}
+	check(t, filepath.WalkDir(dir, func(file string, d fs.DirEntry, err error) error {
+		name, _ := filepath.Rel(dir, file)
+		if err != nil || d.IsDir() || strings.HasPrefix(name, barePrefix) {
+			return ignoreMissing(err)
+		}
+
+		data, err := os.ReadFile(file)
+		all[name] = string(data)
+		if target, linkErr := os.Readlink(file); linkErr == nil {
+			all[name], err = "->"+target, nil
+		}
+		return err
+	}))
+	return all
+}
+
+// fixture is a volume, and the images that deploys have made.
+type fixture struct {
+	t testingT
+	*Folder
+	scratch string
+	// top is what containers mount.
+	top string
+}
+
+func newFixture(t testingT, scratch string, isBare bool) *fixture {
+	dir := filepath.Join(scratch, "volume")
+	check(t, os.MkdirAll(dir, 0o755))
+
+	f, err := Open(dir, isBare)
+	check(t, err)
+	return &fixture{t, f, scratch, filepath.Join(dir, f.locate("."))}
+}
+
+// pack makes the image of a version, whose files Git tracks. edit may change its list.
+func (x *fixture) pack(version string, all files, edit func(*filelist.Delivery)) filelist.Delivery {
+	dir := filepath.Join(x.scratch, version)
+	check(x.t, os.MkdirAll(filepath.Join(dir, "top"), 0o755))
+	writeFiles(x.t, filepath.Join(dir, "top"), all)
+
+	root, err := os.OpenRoot(dir)
+	check(x.t, err)
+	defer root.Close()
+
+	d, _, err := readDelivery(x.t.Context(), origin{root: root, top: "top"})
+	check(x.t, err)
+	if edit != nil {
+		edit(&d)
+	}
+
+	var list bytes.Buffer
+	check(x.t, filelist.Encode(&list, d))
+	check(x.t, root.WriteFile(filelist.DeliveryName, list.Bytes(), 0o600))
+	return d
+}
+
+func (x *fixture) deliverAt(ctx context.Context, version, subpath string) ([]string, error) {
+	mount := func(use func(dir, top string) error) error { return use(filepath.Join(x.scratch, version), "top") }
+	return x.Deliver(ctx, Source{version, subpath, mount}, Options{IsDeploy: true})
+}
+
+func (x *fixture) deploy(version string, all files) error {
+	x.pack(version, all, nil)
+	_, err := x.deliverAt(x.t.Context(), version, ".")
+	return err
+}
+
+func (x *fixture) rollBack(version string) []string {
+	x.t.Helper()
+	left, err := x.deliverAt(x.t.Context(), version, ".")
+	check(x.t, err)
+	return left
+}
+
+func (x *fixture) want(want files) {
+	x.t.Helper()
+	if got := readFiles(x.t, x.top); !maps.Equal(got, want) {
+		x.t.Fatalf("got the files %q, want %q", got, want)
+	}
+}
+
+func TestADeployStopsForAContainersWork(t *testing.T) {
+	for name, c := range map[string]struct {
+		work   files // "" deletes
+		deploy files
+		reason string
+	}{
+		"changed":          {files{"a": "theirs"}, files{"a": "2", "b": "2"}, "a was changed by a container"},
+		"changed and gone": {files{"a": "theirs"}, files{"b": "2"}, "a was changed by a container"},
+		"made":             {files{"c": "theirs"}, files{"a": "2", "c": "2"}, "c was made by a container"},
+		"deleted":          {files{"a": ""}, files{"a": "2", "b": "2"}, "a was deleted by a container"},
+		"a journal":        {files{"a-wal": "theirs"}, files{"a": "2", "b": "2"}, "a belongs with a-wal"},
+		"a database":       {files{"a": "theirs"}, files{"a": "1", "a-wal": "2"}, "a-wal belongs with a,"},
+		"a link":           {files{"d": "->.."}, files{"a": "2", "d/record": "2"}, "d was made by a container"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			x := newFixture(t, t.TempDir(), false)
+			check(t, x.deploy("1", files{"a": "1", "b": "1"}))
+			writeFiles(t, x.top, c.work)
+			if content, ok := c.work["a"]; ok && content == "" {
+				check(t, os.Remove(filepath.Join(x.top, "a")))
+			}
+
+			before := readFiles(t, x.top)
+			if err := x.deploy("2", c.deploy); !errors.Is(err, ErrConflict) || !strings.Contains(err.Error(), c.reason) {
+				t.Errorf("got %v, want a conflict with %q", err, c.reason)
+			}
+			x.want(before)
+		})
+	}
+}
+
+func TestADeployStopsForAFileThatIsOpenForWriting(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.deploy("1", files{"a": "1"}))
+
+	file, err := os.OpenFile(filepath.Join(x.top, "a"), os.O_WRONLY, 0)
+	check(t, err)
+	if err := x.deploy("2", files{"a": "2"}); !errors.Is(err, ErrConflict) {
+		t.Errorf("got %v, want a conflict", err)
+	}
+
+	check(t, file.Close())
+	check(t, x.deploy("3", files{"a": "2"}))
+}
+
+func TestAFileThatGitLacksIsNotDeleted(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	x.pack("1", files{"a": "1", "rows": "1"}, func(d *filelist.Delivery) {
+		for i := range d.Entries {
+			d.Entries[i].IsTracked = false
+		}
+	})
+	x.rollBack("1")
+
+	if err := x.deploy("2", files{"a": "2"}); !errors.Is(err, ErrConflict) {
+		t.Errorf("got %v, want a conflict", err)
+	}
+
+	x.pack("3", files{"a": "3"}, func(d *filelist.Delivery) { d.Kept = []string{"rows"} })
+	x.rollBack("3")
+	x.want(files{"a": "3", "rows": "1"})
+}
+
+func TestOnlyTheCloneThatHasPulledDeploysOverAContainersFile(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.deploy("1", files{"users": "admin"}))
+	writeFiles(t, x.top, files{"users": "ann"})
+
+	x.pack("2", files{"users": "ann bob"}, hasPulled("users", "ann"))
+	x.rollBack("2")
+	x.want(files{"users": "ann bob"})
+
+	if err := x.deploy("3", files{"users": "admin", "other": "3"}); !errors.Is(err, ErrConflict) {
+		t.Errorf("from an old clone: got %v, want a conflict", err)
+	}
+
+	// A rollback takes back what deploys have done, and ends at the container's version.
+	check(t, x.deploy("4", files{"users": "typo"}))
+	x.rollBack("2")
+	x.want(files{"users": "ann bob"})
+	x.rollBack("1")
+	x.want(files{"users": "ann"})
+}
+
+func hasPulled(name, content string) func(*filelist.Delivery) {
+	sum := sha256.Sum256([]byte(content))
+	return func(d *filelist.Delivery) { d.Pulled = map[string]filelist.Content{name: filelist.File(sum[:])} }
+}
+
+func TestAPulledFileCanBeReverted(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.deploy("1", files{"flows": "first"}))
+	writeFiles(t, x.top, files{"flows": "edited"})
+
+	x.pack("2", files{"flows": "first"}, hasPulled("flows", "edited"))
+	x.rollBack("2")
+	x.want(files{"flows": "first"})
+}
+
+func TestNoRollbackUndoesAPush(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.deploy("1", files{"conf": "1", "users": "ann bob"}))
+
+	pushed := files{"upload": "new", "users": "ann"}
+	for name, content := range pushed {
+		check(t, x.Receive(t.Context(), bytes.NewReader(upload(t, name, content, 0))))
+	}
+	check(t, x.Push(t.Context(), filelist.Delivery{Entries: x.pack("push", pushed, nil).Entries[1:]}))
+	check(t, x.deploy("2", files{"conf": "2", "users": "ann"}))
+
+	if left := x.rollBack("1"); !slices.Equal(left, []string{"users"}) {
+		t.Errorf("the rollback names %q, want users", left)
+	}
+	x.want(files{"conf": "1", "upload": "new", "users": "ann"})
+}
+
+func TestEachMountedPathHasItsOwnVersion(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	withoutConf := func(d *filelist.Delivery) { d.Kept = []string{"conf"} }
+	x.pack("1", files{"a": "1"}, withoutConf)
+	x.pack("2", files{"a": "2"}, withoutConf)
+	x.pack("conf", files{"b": "1"}, nil)
+
+	_, err := x.deliverAt(t.Context(), "conf", "conf")
+	check(t, err)
+	for _, version := range []string{"1", "2", "1"} {
+		x.rollBack(version)
+		x.want(files{"a": version, "conf/b": "1"})
+	}
+}
+
+func TestAMountedFileKeepsItsInode(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	x.Mounted = []string{"files/a"}
+	check(t, x.deploy("1", files{"a": "a long first version"}))
+
+	mounted, err := os.Open(filepath.Join(x.top, "a"))
+	check(t, err)
+	defer mounted.Close()
+
+	check(t, x.deploy("2", files{"a": "2"}))
+	if got, _ := io.ReadAll(mounted); string(got) != "2" {
+		t.Errorf("a running container sees %q, want 2", got)
+	}
+}
+
+// upload returns the archive with a file's content from an offset on.
+func upload(t *testing.T, name, content string, offset int) []byte {
+	var archive bytes.Buffer
+	sum, w := sha256.Sum256([]byte(content)), tar.NewWriter(&archive)
+	check(t, w.WriteHeader(&tar.Header{Name: name, Size: int64(len(content) - offset), PAXRecords: map[string]string{
+		filelist.RecordSum:    hex.EncodeToString(sum[:16]),
+		filelist.RecordOffset: fmt.Sprint(offset),
+	}}))
+
+	_, err := io.WriteString(w, content[offset:])
+	check(t, errors.Join(err, w.Close()))
+	return archive.Bytes()
+}
+
+func TestAnInterruptedUploadContinues(t *testing.T) {
+	x, content := newFixture(t, t.TempDir(), false), strings.Repeat("row\n", 5000)
+	d := x.pack("1", files{"rows": content}, nil)
+	check(t, os.Remove(filepath.Join(x.scratch, "1/top/rows"))) // the image of a large folder has only the list
+	if _, err := x.deliverAt(t.Context(), "1", "."); !errors.Is(err, ErrInvalid) {
+		t.Fatalf("without the content: got %v, want an error", err)
+	}
+
+	cut := io.MultiReader(bytes.NewReader(upload(t, "rows", content, 0)[:9000]), iotest.ErrReader(io.ErrClosedPipe))
+	if err := x.Receive(t.Context(), cut); err == nil {
+		t.Fatal("got no error for a part of an archive")
+	}
+
+	state, err := x.Answer(t.Context(), filelist.Query{Probes: d.Entries[1:]})
+	if check(t, err); state.Received[0] < 7000 {
+		t.Fatalf("the node has kept %d bytes, want at least 7000", state.Received[0])
+	}
+
+	check(t, x.Receive(t.Context(), bytes.NewReader(upload(t, "rows", content, int(state.Received[0])))))
+	x.rollBack("1")
+	check(t, x.deploy("2", files{"rows": "2"}))
+	x.rollBack("1")
+	x.want(files{"rows": content})
+}
+
+func TestAPushSetsAside(t *testing.T) {
+	x := newFixture(t, t.TempDir(), true)
+	writeFiles(t, x.top, files{"db": "theirs", "db-wal": "their latest", "other": "theirs"})
+	d := x.pack("1", files{"db": "mine"}, nil)
+
+	check(t, x.Receive(t.Context(), bytes.NewReader(upload(t, "db", "mine", 0))))
+	check(t, x.Push(t.Context(), filelist.Delivery{Entries: d.Entries[1:]}))
+	x.rollBack("1")
+	x.want(files{"db": "mine", "other": "theirs"})
+
+	var archive bytes.Buffer
+	check(t, x.Send(t.Context(), &archive, []string{"db", "db-wal", "other"}, true))
+	got := files{}
+	for r := tar.NewReader(&archive); ; {
+		header, err := r.Next()
+		if err != nil {
+			break
+		}
+		content, _ := io.ReadAll(r)
+		got[header.Name] = string(content)
+	}
+	if want := (files{"db": "theirs", "db-wal": "their latest"}); !maps.Equal(got, want) {
+		t.Errorf("got %q set aside, want %q", got, want)
+	}
+}
+
+func TestNoRequestLeavesTheFolder(t *testing.T) {
+	x := newFixture(t, t.TempDir(), true)
+	writeFiles(t, x.scratch, files{"secret": "the host's"})
+	writeFiles(t, x.top, files{"out": "->" + x.scratch, "up": "->.."})
+
+	for _, name := range []string{"../secret", "/etc/passwd", "out/secret", "up/secret", ".shoal-record"} {
+		var archive bytes.Buffer
+		_ = x.Send(t.Context(), &archive, []string{name}, false)
+		state, _ := x.Answer(t.Context(), filelist.Query{Lists: []string{name}})
+		_ = x.Push(t.Context(), filelist.Delivery{Entries: []filelist.Entry{{Path: name}}})
+
+		if strings.Contains(archive.String(), "the host's") || len(state.Tree) > 0 {
+			t.Errorf("%s: got %q and %v, want nothing", name, archive.String(), state.Tree)
+		}
+	}
+
+	_, err := os.Stat(filepath.Join(x.scratch, "secret"))
+	check(t, err)
+}
+
+func TestTheRecordOfVersion070Opens(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	sum := func(content string) string { return fmt.Sprintf("0 %.16x", sha256.Sum256([]byte(content))) }
+	writeFiles(t, x.top, files{"a": "1", "kept": "theirs", "rows": "1"})
+	writeFiles(t, filepath.Dir(x.top), files{earlierRecordName: fmt.Sprintf(`{"Version": "1",
+		"Sums": {"files": "folder", "files/a": %[1]q, "files/kept": %[2]q, "files/rows": %[1]q},
+		"Origins": {"files/kept": %[1]q}, "Imported": {"files/rows": ""}}`, sum("1"), sum("skipped"))})
+
+	for want, all := range map[string]files{
+		"kept was changed":  {"a": "2", "kept": "skipped", "rows": "1"},
+		"rows is gone here": {"a": "2", "kept": "1"},
+	} {
+		if err := x.deploy(want, all); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+
+	x.pack("2", files{"a": "2", "kept": "1"}, func(d *filelist.Delivery) { d.Kept = []string{"rows"} })
+	x.rollBack("2")
+	x.want(files{"a": "2", "kept": "theirs", "rows": "1"})
+
+	writeFiles(t, filepath.Join(x.scratch, "1/top"), files{"a": "1"}) // its images have no list
+	x.rollBack("1")
+	x.want(files{"a": "1", "kept": "theirs", "rows": "1"})
+}
+
+func TestAWritableCopyKeepsItsWrites(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	view := CopyView{Image: filepath.Join(x.scratch, "image"), Dir: filepath.Join(x.scratch, "task"), Top: "top"}
+	open := func(_ filelist.Copy, use func(CopyView) error) error { return use(view) }
+	writeFiles(t, view.Image, files{"top/code": "1", "top/conf": "1", "top/install": "1"})
+	writeFiles(t, view.Dir, files{"top/code": "1", "top/conf": "theirs", "top/rows": "early"})
+
+	view.IsRunning = true
+	check(t, x.TakeCopies(t.Context(), []filelist.Copy{{Image: "image", Subpath: "."}}, open, false))
+
+	view.IsRunning = false
+	writeFiles(t, view.Dir, files{"top/rows": "late"})
+	check(t, x.TakeCopies(t.Context(), nil, open, true))
+	check(t, x.deploy("2", files{"code": "2", "conf": "1", "install": "1"}))
+	x.want(files{"code": "2", "conf": "theirs", "rows": "late"})
+
+	writeFiles(t, x.top, files{"rows": "in the volume"})
+	check(t, x.TakeCopies(t.Context(), nil, open, true))
+	x.rollBack("image")
+	x.want(files{"code": "1", "conf": "theirs", "rows": "in the volume"})
+}
+
+// countdown is a context that ends after some questions, as if the power failed then.
+type countdown struct {
+	context.Context
+	left *int
+	end  context.CancelFunc
+}
+
+func (c countdown) Err() error {
+	if *c.left--; *c.left < 0 {
+		c.end()
+	}
+	return c.Context.Err()
+}
+
+// Whatever users deploy, take back or interrupt, a container's write stays, and all other files are as last delivered.
+func TestHistories(t *testing.T) {
+	names := []string{"a", "b", "d/a", "d/b", "d/e/a"}
+	rapid.Check(t, func(rt *rapid.T) {
+		x := newFixture(rt, t.TempDir(), rapid.Bool().Draw(rt, "isBare"))
+		defer x.Close()
+
+		var history []files
+		current, written := files{}, files{}
+		want := func() files {
+			all := maps.Clone(current)
+			maps.Copy(all, written)
+			return all
+		}
+
+		rt.Repeat(map[string]func(*rapid.T){
+			"write": func(rt *rapid.T) {
+				name := rapid.SampledFrom(names).Draw(rt, "name")
+				written[name] = "theirs"
+				writeFiles(rt, x.top, files{name: "theirs"})
+			},
+			"deploy": func(rt *rapid.T) {
+				next := rapid.MapOf(rapid.SampledFrom(names), rapid.SampledFrom([]string{"1", "2"})).Draw(rt, "files")
+				version := fmt.Sprint(len(history), path.Base(t.TempDir()))
+				x.pack(version, next, nil)
+
+				ctx, end := context.WithCancel(rt.Context())
+				defer end()
+
+				// The revision before starts again after a failure.
+				_, err := x.deliverAt(countdown{ctx, new(rapid.IntRange(0, 30).Draw(rt, "steps")), end}, version, ".")
+				if err == nil {
+					current, history = next, append(history, files{"": version})
+					maps.Copy(history[len(history)-1], next)
+					return
+				}
+				if len(history) == 0 {
+					check(rt, x.deploy("empty"+version, files{}))
+					return
+				}
+
+				last := history[len(history)-1]
+				x.rollBack(last[""])
+			},
+			"roll back": func(rt *rapid.T) {
+				if len(history) == 0 {
+					rt.Skip()
+				}
+
+				earlier := rapid.SampledFrom(history).Draw(rt, "revision")
+				x.rollBack(earlier[""])
+				current, history = maps.Clone(earlier), append(history, earlier)
+				delete(current, "")
+			},
+			"": func(*rapid.T) { x.want(want()) },
+		})
+	})
+}
