@@ -304,6 +304,7 @@ from-source: ## go install of a release, and go build in a clone
 ##@ Measure and record
 
 bench: prereqs bin/docker bin/sshd build host-programs images software docker-client bin/compose5 ## the figures of bench/README.md, on the lab
+	@$(NEED) rsync:rsync
 	$(CRUN) go run ./bench/cmd/bench
 
 ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack

@@ -77,6 +77,8 @@ func measurements() []measurement {
 		{"empty stack", 3, 3, nil, measureEmptyStack},
 		{"deploy", 3, 3, prepareDeploy, measureChange},
 		{"operations", 1, 1, nil, measureOperations},
+		{"changed file", 1, 1, nil, measureChangedFile},
+		{"import", 1, 1, nil, measureImport},
 		{"guestbook", 1, 1, prepareGuestbook, measureGuestbook},
 		{"waking", 1, 1, prepareWaking, measureWaking},
 		{"waking the guestbook", 1, 1, prepareWakingGuestbook, measureWakingGuestbook},
@@ -118,7 +120,7 @@ func (m measurement) selectSides(all []Side) []Side {
 	switch m.name {
 	case "traffic", "lists": // Docker's routing mesh needs IPVS, which some kernels lack
 		all = slices.DeleteFunc(all, func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
-	case "following", "ssh": // neither Docker nor an older Shoal has these
+	case "following", "ssh", "changed file", "import": // neither Docker nor an older Shoal has these
 		return all[:1]
 	case "operations": // Docker has no Compose commands for a swarm
 		all = slices.DeleteFunc(all, func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
