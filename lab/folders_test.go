@@ -91,6 +91,11 @@ func TestLastingFolders(t *testing.T) {
 	want(true, "is live", "deploy")
 	p.wantInWeb("after the pull", "/app.ini /code/* /data/a", "installed closed rows more two upload")
 
+	// Neither a restart nor a reload applies an edit.
+	p.write("code/main", "unsent\n")
+	want(false, "./code", "compose", "restart")
+	want(true, "A signal does not apply the folder", "compose", "kill", "-s", "WINCH")
+
 	// A failed release takes its own file back, and none of the container's.
 	p.write("code/main", "crash\n")
 	want(false, "", "deploy")

@@ -181,6 +181,11 @@ func (p *project) signalServices(ctx context.Context, names []string, signal str
 		return fmt.Errorf("no task is running: see 'shoal status %s'", p.name)
 	}
 
+	// People edit a mounted file, and then tell the program to reload it.
+	if p.mayMountFolder() {
+		p.warnOfDrift(ctx, names, "", "A signal does not apply the folder. ")
+	}
+
 	for _, t := range tasks {
 		if p.cli.InDryRun() {
 			dryrun.Note(p.cli, "> task "+t.name+": send "+signal)
