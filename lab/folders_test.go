@@ -138,6 +138,10 @@ func TestLastingFolders(t *testing.T) {
 	p.wantRefusal(1, []string{"add -p s"}, p.withFile("deploy", "--skip-untracked")...)
 	want(true, "./data has data", "deploy", "-p", "s")
 	p.wantInWeb("after the move", "/app.ini /code/* /data/a", "installed closed again rows more four upload")
+
+	// To forget -p later starts no empty stack either.
+	p.shoal(1, p.withFile("deploy", "-p", "s")...)
+	p.wantRefusal(1, []string{"add -p s"}, p.withFile("deploy", "--skip-untracked")...)
 }
 
 func TestALargeFolderGoesStraightToItsNode(t *testing.T) {

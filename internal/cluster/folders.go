@@ -35,6 +35,8 @@ type Project struct {
 	Origin    ProjectOrigin `json:",omitzero"`
 	// DirID is what Host knows the folder by, also under another name. It may be empty.
 	DirID string `json:",omitempty"`
+	// WasNamedAfterFolder means that the stack has its name from a folder, which may have another by now.
+	WasNamedAfterFolder bool `json:",omitempty"`
 	// Signature is equal for Compose files with the same services, repositories of images and ./ mounts.
 	Signature string `json:",omitempty"`
 	// Mounted has the paths of all ./ mounts, and Folders those that last or have lasted.

@@ -181,6 +181,7 @@ func (s *submission) mergeProject(snap *store.Snapshot) cluster.Project {
 	}
 
 	merged := *s.Project
+	merged.WasNamedAfterFolder = before.WasNamedAfterFolder || s.IsNamedAfterFolder
 	merged.Folders, merged.Ignored = slices.Clone(merged.Folders), before.Ignored
 	for _, f := range before.Folders {
 		if merged.FindFolder(f.Path).Volume == "" && isTracked(snap, f.Volume) {
@@ -214,7 +215,8 @@ func (s *submission) findOtherProjects(ctx context.Context, snap *store.Snapshot
 	for other := range store.List[*cluster.Stack](snap) {
 		p := other.Project
 		isSameDir := p.Host == own.Host && p.Dir == own.Dir
-		if other.ID == s.stack || isSameDir || snap.Preview(other.ID) != nil || !visible.To(ctx).SeesStack(other.ID) {
+		isSibling := isSameDir && !p.WasNamedAfterFolder // such as staging
+		if other.ID == s.stack || isSibling || snap.Preview(other.ID) != nil || !visible.To(ctx).SeesStack(other.ID) {
 			continue
 		}
 
@@ -237,7 +239,7 @@ func (s *submission) findOtherProjects(ctx context.Context, snap *store.Snapshot
 					other.ID, spellPath(p.Folders[i].Path), s.stack),
 				Advice: "to go on with that data, add -p " + other.ID,
 			})
-		} else if shared := findSharedPath(own, before, p); shared != "" {
+		} else if shared := findSharedPath(own, before, p); shared != "" && !isSameDir {
 			found = append(found, losses.Loss{
 				Code: check.OtherProject,
 				Kind: shoalapi.AllowNewPaths,
