@@ -222,6 +222,27 @@ func TestContainerChangesAreNotDrift(t *testing.T) {
 	}
 }
 
+// The kernel chooses the tunnel's own MAC address at random, so one in 16,384 begins like a task's.
+func TestARepairRemovesHalfANeighborButNotTheTunnelsAddress(t *testing.T) {
+	l := newOverlayLab(t, 2)
+	h, id := l.hosts[0], l.addOverlay(1)
+	addr := netip.MustParseAddr("10.1.1.11")
+	l.change(id, func(o *network.Overlay) { o.Endpoints = []network.Endpoint{{Addr: addr, NodeID: h.id}} })
+	l.runOn(h, "c1", engine.Attachment{Networks: []engine.EndpointRequest{{Network: id, Addr: addr}}})
+
+	segmentNS, err := netns.Open(h.kernel.segmentPath(id))
+	l.must(err)
+	defer segmentNS.Close()
+
+	const own, stale = "02:42:dd:b3:af:c0", "02:42:0a:01:01:63"
+	l.sh(segmentNS, "ip", "link", "set", segmentTunnel, "address", own)
+	l.sh(segmentNS, "bridge", "fdb", "add", stale, "dev", segmentTunnel, "master", "static")
+	l.must(h.kernel.repair(t.Context()))
+	if got := l.sh(segmentNS, "bridge", "fdb", "show"); !strings.Contains(got, own) || strings.Contains(got, stale) {
+		t.Errorf("got %s, want %s without %s", got, own, stale)
+	}
+}
+
 // endpointOf returns a container's endpoint on a network.
 func endpointOf(h *labHost, id, networkID string) *endpoint {
 	return h.kernel.sandboxes.byID[id].endpointOn(networkID)

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -150,7 +151,7 @@ func (seg *segment) readNeighbors(tunnel int) (map[netip.Addr]neighbor, error) {
 	}
 
 	for _, f := range fdb {
-		deviceOwn := f.Flags&netlink.NTF_MASTER != 0 && f.State&netlink.NUD_PERMANENT != 0
+		deviceOwn := f.MasterIndex != 0 && f.State&netlink.NUD_PERMANENT != 0
 		if len(f.HardwareAddr) != 6 || f.LinkIndex != tunnel || deviceOwn {
 			continue // the device's own MAC address is random and may look like a task's
 		}
@@ -201,6 +202,9 @@ func (seg *segment) pruneNeighbors(tunnel int, have, want map[netip.Addr]neighbo
 		if _, stays := want[a]; stays {
 			continue
 		}
+
+		// The kernel wants a node even if that entry is missing, and this one matches any.
+		nb.tunnelAddr = cmp.Or(nb.tunnelAddr, netip.IPv4Unspecified())
 
 		record("neighbor entry for %s", a)
 		for _, n := range neighborEntries(tunnel, a, nb) {
