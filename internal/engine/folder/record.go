@@ -145,7 +145,7 @@ func (f *Folder) writeRecord(r *record) error {
 	return durable.Rename(filepath.Join(dir, f.own(stagedName)), filepath.Join(dir, f.own(recordName)))
 }
 
-// stage writes the file that is to be renamed into its place.
+// stage writes a temporary file, which the caller then renames.
 func (f *Folder) stage(fill func(io.Writer) error) error {
 	_ = f.volume.Remove(f.own(stagedName)) // left by a crash
 	file, err := f.volume.OpenFile(f.own(stagedName), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)

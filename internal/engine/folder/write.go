@@ -201,7 +201,7 @@ func (w *writer) keepPresent(s filelist.Step) error {
 	return ignoreMissing(w.volume.Link(at, keptAt))
 }
 
-// preparePlaceFor returns the free path in the volume at which the present file of a step is to be kept.
+// preparePlaceFor returns a free path in the volume for keeping the file that a step replaces.
 func (w *writer) preparePlaceFor(s filelist.Step) (string, error) {
 	keptAt := w.own(trashName, filelist.Entry{Path: s.To.Path, Content: s.Present.Content}.Key())
 	if w.setsAllAside {

@@ -93,7 +93,7 @@ type Options struct {
 	WarnsInSwarmMode bool
 	// SkipsUntracked leaves out the files that Git ignores in lasting folders, from now on.
 	SkipsUntracked bool
-	// Mounts says what becomes of ./ mounts. Without it, a stack keeps its own way.
+	// Mounts is the value of --mounts. If it is empty, the stack keeps its current setting.
 	Mounts string
 	// Ask puts a yes-or-no question about a loss to the user. Without it, such a loss is a warning.
 	Ask func(ctx context.Context, question string) (bool, error)

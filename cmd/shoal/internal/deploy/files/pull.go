@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/internal/lib/filelist"
 )
 
-// PullOptions says what [Sync.Pull] brings.
+// PullOptions configures [Sync.Pull].
 type PullOptions struct {
 	// IsOfSetAside brings the latest versions that pushes have replaced.
 	IsOfSetAside bool
