@@ -80,6 +80,13 @@ func HostFolderOf(m mount.Mount) string {
 	return path.Clean(device)
 }
 
+// AnchorOverlaps reports whether a volume is any stack's anchor for a folder, or for one above or below that folder.
+func AnchorOverlaps(volume, folder string) bool {
+	_, anchored, isAnchor := strings.Cut(volume+".", anchorInName)
+	other := PathInName(path.Join("/", folder)[1:]) + "."
+	return isAnchor && (strings.HasPrefix(anchored, other) || strings.HasPrefix(other, anchored))
+}
+
 // IsAnchor reports whether a volume's name is an [AnchorName].
 func IsAnchor(volume string) bool { return strings.Contains(volume, anchorInName) }
 

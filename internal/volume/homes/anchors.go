@@ -61,6 +61,50 @@ func (m *Map) findFormerAnchor(t *cluster.Task, chosen []*cluster.Volume) (found
 	return nil
 }
 
+// listCreatedFolders returns the folders that a task's node would create if it lacked them, and that may hold data.
+func listCreatedFolders(t *cluster.Task) (folders []string) {
+	if t.Spec.ContainerSpec == nil || !cluster.IsComposeMode(t.Labels) {
+		return nil
+	}
+
+	for _, m := range t.Spec.ContainerSpec.Mounts {
+		folder := cluster.HostFolderOf(m)
+		if m.BindOptions != nil && m.BindOptions.CreateMountpoint && !cluster.IsSystemPath(folder) {
+			folders = append(folders, folder)
+		}
+	}
+	return folders
+}
+
+// NeedsVerdict reports whether data may decide a task's node: its own volumes, or a host folder of another stack.
+func NeedsVerdict(snap *store.Snapshot, t *cluster.Task) bool {
+	if len(listCreatedFolders(t)) == 0 {
+		return Follows(snap, t)
+	}
+
+	svc, exists := store.Get[*cluster.Service](snap, t.ServiceID)
+	return exists && svc.FollowsData(snap.Swarm())
+}
+
+// findSharedAnchor returns the anchor of a folder that a task mounts and another stack writes to, or nil. Any other
+// node would give the task an empty folder. A constraint that excludes the anchor's node asks for that.
+func (m *Map) findSharedAnchor(t *cluster.Task) *cluster.Volume {
+	for _, folder := range listCreatedFolders(t) {
+		for _, name := range slices.Sorted(maps.Keys(m.byName)) {
+			if !cluster.AnchorOverlaps(name, folder) || slices.Contains(Names(t), name) {
+				continue
+			}
+
+			for _, v := range m.byName[name] {
+				if home, isMember := m.snap.Node(v.Home); HoldsData(v) && (!isMember || Suits(home, m.serviceOf(t))) {
+					return v
+				}
+			}
+		}
+	}
+	return nil
+}
+
 // placeNewAnchors gives those of a task's anchors that have no home the nodes on which its stack has last written to
 // their folders. That is where the data of a stack from before anchors is.
 func (m *Map) placeNewAnchors(t *cluster.Task) {

@@ -26,7 +26,7 @@ type Verdict struct {
 	Company string
 }
 
-// Resolve returns the verdict for an unplaced task for which [Follows] is true.
+// Resolve returns the verdict for an unplaced task for which [NeedsVerdict] is true.
 func (m *Map) Resolve(t *cluster.Task) Verdict {
 	m.placeNewAnchors(t)
 
@@ -49,10 +49,14 @@ func (m *Map) Resolve(t *cluster.Task) Verdict {
 		verdict.Wait = cmp.Or(verdict.Wait, m.describeChoice(t, name))
 	}
 
-	if v := m.findFormerAnchor(t, verdict.Volumes); v != nil {
-		verdict.Volumes = append(verdict.Volumes, v)
-		if mustLeave(m.snap, m.serviceOf(t), v.Home) {
-			verdict.Leaving = append(verdict.Leaving, v)
+	anchor := m.findFormerAnchor(t, verdict.Volumes)
+	if anchor == nil && len(verdict.Volumes) == 0 {
+		anchor = m.findSharedAnchor(t)
+	}
+	if anchor != nil {
+		verdict.Volumes = append(verdict.Volumes, anchor)
+		if mustLeave(m.snap, m.serviceOf(t), anchor.Home) {
+			verdict.Leaving = append(verdict.Leaving, anchor)
 		}
 	}
 

@@ -18,7 +18,7 @@ const filterData = "data"
 // homesFor returns the map of the volumes' homes, or nil if the task does not follow data. Plans without such tasks
 // never load it.
 func (set *nodeSet) homesFor(t *cluster.Task) *homes.Map {
-	if !homes.Follows(set.snap, t) {
+	if !homes.NeedsVerdict(set.snap, t) {
 		return nil
 	}
 

@@ -95,6 +95,51 @@ func TestAServiceStaysWithItsFolderWhenThePathChanges(t *testing.T) {
 	})
 }
 
+func TestAnotherStackFindsAHostFolder(t *testing.T) {
+	binds := func(folder string) option {
+		return func(s *cluster.Service) {
+			c := s.Spec.TaskTemplate.ContainerSpec
+			c.Mounts = append(c.Mounts, mount.Mount{
+				Type:        mount.TypeBind,
+				Source:      folder,
+				Target:      "/media",
+				BindOptions: &mount.BindOptions{CreateMountpoint: true},
+			})
+		}
+	}
+	newWritten := func(t *testing.T) fixture {
+		f := newDatabase(t, composed, mounts(cluster.AnchorName("shop", "/srv/media")))
+		f.deploy("busy", 3, constraint("node.id==a"))
+		return f
+	}
+
+	for name, tt := range map[string]struct {
+		options []option
+		node    string
+	}{
+		"a reader":         {[]option{binds("/srv/media")}, "a"},
+		"a writer":         {[]option{mounts(cluster.AnchorName("tools", "/srv/media")), binds("/srv/media")}, "a"},
+		"a new volume too": {[]option{mounts("settings"), binds("/srv/media")}, "a"},
+		"a folder above":   {[]option{binds("/srv")}, "a"},
+		"a folder below":   {[]option{binds("/srv/media/films")}, "a"},
+		"a longer name":    {[]option{binds("/srv/media2")}, "b"},
+		"a constraint":     {[]option{binds("/srv/media"), constraint("node.id==c")}, "c"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newWritten(t)
+			f.deploy("player", 1, append(tt.options, inOtherStack)...)
+			f.wantOn("player", tt.node)
+		})
+	}
+
+	t.Run("on a drained node", func(t *testing.T) {
+		f := newWritten(t)
+		f.setAvailability("a", swarm.NodeAvailabilityDrain)
+		f.deploy("player", 1, binds("/srv/media"), inOtherStack)
+		f.wantWaiting("player", 1, "write to a folder of a")
+	})
+}
+
 func TestSingleVolumeBesideThoseOfReplicas(t *testing.T) {
 	for _, node := range []string{"a", "b", "c"} {
 		f := newFixture(t, "a", "b", "c")
