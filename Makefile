@@ -187,7 +187,7 @@ FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pic
 FULL_SIZE += SHOAL_WALK=all SHOAL_SEED=$(FIRST)
 
 test-long: export GOTOOLCHAIN = $(RELEASE_GO)
-test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea bin/traefik bin/docker-testing bin/previous bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
+test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea bin/traefik bin/mongodb bin/docker-testing bin/previous bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
 	@mkdir -p bin/pictures
 	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)' \
 		-shard '$(SHARD)' -limit '$(LIMIT)'
@@ -439,8 +439,8 @@ $(LAB):
 	@mkdir -p bin
 	$(GOBUILD) -o $@ ./lab/cmd/lab
 
-# A real S3 server, Git host and proxy, which Debian lacks. Without micromamba, their tests are skipped.
-bin/seaweedfs bin/gitea bin/traefik:
+# A real S3 server, Git host, proxy and MongoDB, which Debian lacks. Without micromamba, their tests are skipped.
+bin/seaweedfs bin/gitea bin/traefik bin/mongodb:
 	! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/$@ -c conda-forge $(@F)
 
 # Compose 5 needs a newer Go than this module has.

@@ -37,7 +37,7 @@ type Set string
 // The sets of images.
 const (
 	Usual  Set = "usual"  // nginx, Redis, PostgreSQL, Python, PHP, MariaDB and WordPress
-	Long   Set = "long"   // what only the long tests use: RabbitMQ, Node, Java, and Debian with Patroni
+	Long   Set = "long"   // what only the long tests use: RabbitMQ, MongoDB, Node, Java, and Debian with Patroni
 	Trixie Set = "trixie" // PostgreSQL 17, for which apt-get must read the archive of Debian 13
 )
 
@@ -123,6 +123,17 @@ var recipes = []recipe{
 			Env:          []string{"HOME=/var/lib/rabbitmq", "LANG=C.UTF-8", "RABBITMQ_LOGS=-"},
 			Volumes:      setOf("/var/lib/rabbitmq"),
 			ExposedPorts: setOf("5672/tcp"),
+		},
+		set: Long,
+	},
+	{
+		name:     "mongo:8",
+		packages: []string{"python3-pymongo"},
+		config: v1.Config{
+			Entrypoint:   []string{"entrypoint"},
+			Cmd:          []string{"mongod"},
+			Volumes:      setOf("/data/db"),
+			ExposedPorts: setOf("27017/tcp"),
 		},
 		set: Long,
 	},

@@ -12,8 +12,8 @@ services:
     configs: [{source: mariadb, target: /docker-entrypoint-initdb.d/seed.sql}]
     healthcheck: {test: mysqladmin ping -h localhost, interval: 1h}
 
-  # The lab has no MongoDB. Like its entry point, this one loads data through a server on loopback, for longer than a
-  # healthy task gets for its port. Its scheduled probes pass meanwhile.
+  # Only the long tests have MongoDB. Like its entry point, this one loads data through a server on loopback, for longer
+  # than a healthy task gets for its port. Its scheduled probes pass meanwhile.
   loopback:
     image: python:3.11
     init: true
