@@ -21,7 +21,6 @@ const (
 	KeptRestrictions  shoalapi.FindingCode = "kept-restrictions"  // a later deploy keeps something closed
 	KeptVolumes       shoalapi.FindingCode = "kept-volumes"       // a removal keeps the stack's data
 	LostRevisions     shoalapi.FindingCode = "lost-revisions"     // a removal deletes the stored Compose files
-	LostCheckpoints   shoalapi.FindingCode = "lost-checkpoints"   // a removal deletes the code that checkpoints need
 	UnreachableVolume shoalapi.FindingCode = "unreachable-volume" // a removal cannot delete a volume now
 	DownNode          shoalapi.FindingCode = "down-node"          // a node that is down keeps a removed stack's volumes
 )
@@ -57,7 +56,6 @@ var table = map[shoalapi.FindingCode]row{
 	KeptRestrictions:  {note, note, note},
 	KeptVolumes:       {note, note, note},
 	LostRevisions:     {note, note, note},
-	LostCheckpoints:   {note, note, note},
 	UnreachableVolume: {refusal, refusal, refusal},
 	DownNode:          {warning, warning, warning},
 

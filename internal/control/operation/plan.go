@@ -35,8 +35,6 @@ type State struct {
 	Revisions []Revision
 	// EnvFiles has the files that have given the placeholders their values.
 	EnvFiles []string
-	// Checkpoints counts the stack's checkpoints.
-	Checkpoints int
 	// Nodes has each node's volumes, if the request deletes some.
 	Nodes []NodeVolumes
 }

@@ -122,11 +122,6 @@ func (p *planner) describeRemains() {
 		p.find(check.LostRevisions, shoalapi.Remedy{Text: "Save a copy first if you have no other."},
 			"The stack's history is deleted, with its Compose files.")
 	}
-	if p.Checkpoints > 0 && !p.request.Removal.DeletesVolumes {
-		undo := shoalapi.Remedy{Action: shoalapi.ActionRollBackWithData, Targets: []string{p.Stack}}
-		p.find(check.LostCheckpoints, undo, "This deletes the code of %s.", text.Count(p.Checkpoints, "checkpoint"))
-	}
-
 	if stored := p.Snap.VariablesForDeploy(p.Stack); len(stored.Variables)+len(stored.Secrets) > 0 {
 		remove := shoalapi.Remedy{Action: shoalapi.ActionRemoveVariables, Targets: []string{p.Stack}}
 		p.find(check.KeptObject, remove,

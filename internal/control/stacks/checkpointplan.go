@@ -32,7 +32,6 @@ const (
 	whyOtherSystem = "Shoal does not copy a volume that mounts another file system"
 	whyTurnedOff   = "checkpoints are turned off"
 	whyNoLabel     = "this stack takes checkpoints only with the label " + cluster.LabelCheckpoint
-	whyRemoved     = "after a stack's removal, a deploy takes one only with the label " + cluster.LabelCheckpoint
 	whyLost        = "its node is down, or has lost the volume"
 	whyRollback    = "a rollback takes none, even with the label " + cluster.LabelCheckpoint
 )
@@ -197,8 +196,6 @@ func (p *checkpointPlan) choose(w *writtenVolume, v *cluster.Volume) (isDefault 
 		return false, ""
 	case whyNever != "":
 		return false, whyNever
-	case p.wasRemoved:
-		return false, whyRemoved
 	case !isMember, report.Missing:
 		return false, whyLost
 	case report.Epoch == 0:

@@ -19,7 +19,6 @@ import (
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/control/operation"
-	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
@@ -188,12 +187,11 @@ func describeForOperation(ctx context.Context, snap *store.Snapshot, name string
 	stack := loadStack(snap, name)
 	outcomes := listOutcomes(snap, stack)
 	state := operation.State{
-		Snap:        snap,
-		Now:         now,
-		Stack:       name,
-		Reader:      visible.To(ctx),
-		EnvFiles:    listPlaceholderFiles(stack),
-		Checkpoints: len(restore.ReadHistory(snap, name, interpreter{}).DescribeCheckpoints()),
+		Snap:     snap,
+		Now:      now,
+		Stack:    name,
+		Reader:   visible.To(ctx),
+		EnvFiles: listPlaceholderFiles(stack),
 	}
 
 	for i, config := range slices.Backward(snap.Revisions(name)) {

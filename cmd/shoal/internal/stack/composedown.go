@@ -126,7 +126,7 @@ func (p *project) runDown(cmd *cobra.Command) error {
 
 // isLoss reports whether a finding names something that a removal deletes, and that no deploy brings back.
 func isLoss(f shoalapi.PlanFinding) bool {
-	return f.Code == check.LostCheckpoints || f.Code == check.LostRevisions || f.Code == check.AdminSettings
+	return f.Code == check.LostRevisions || f.Code == check.AdminSettings
 }
 
 // prepareToKeepImages is [deploy.PrepareRemoval], if the data stays. Its failure must not prevent the removal.

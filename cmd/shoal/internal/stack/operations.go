@@ -85,7 +85,7 @@ func (o operator) printWarnings(findings []shoalapi.PlanFinding) {
 
 // isForQuestion reports whether a note only helps a user to answer the question before a removal.
 func isForQuestion(f shoalapi.PlanFinding) bool {
-	return f.Code == check.KeptVolumes || f.Code == check.LostRevisions || f.Code == check.LostCheckpoints
+	return f.Code == check.KeptVolumes || f.Code == check.LostRevisions
 }
 
 func printNotes(w io.Writer, findings []shoalapi.PlanFinding) {
@@ -115,14 +115,13 @@ func printFinding(w io.Writer, prefix string, f shoalapi.PlanFinding) {
 
 // remedyCommands has the purpose of each action, and the command that its targets complete.
 var remedyCommands = map[shoalapi.RemedyAction]string{
-	shoalapi.ActionUnprotect:        "To end its protection: shoal stack unprotect",
-	shoalapi.ActionDeploy:           "To deploy: shoal deploy",
-	shoalapi.ActionRunJob:           "To run it: shoal service run",
-	shoalapi.ActionRemoveSecret:     "To delete it: shoal secret rm",
-	shoalapi.ActionRollBackWithData: "To undo a bad release instead: shoal stack rollback --with-data",
-	shoalapi.ActionRemoveVariables:  "To delete them: shoal env rm --all -p",
-	shoalapi.ActionEndRestriction:   "To end it: shoal stack restrictions --end",
-	shoalapi.ActionEndMaintenance:   "To end the maintenance: shoal stack maintenance --off",
+	shoalapi.ActionUnprotect:       "To end its protection: shoal stack unprotect",
+	shoalapi.ActionDeploy:          "To deploy: shoal deploy",
+	shoalapi.ActionRunJob:          "To run it: shoal service run",
+	shoalapi.ActionRemoveSecret:    "To delete it: shoal secret rm",
+	shoalapi.ActionRemoveVariables: "To delete them: shoal env rm --all -p",
+	shoalapi.ActionEndRestriction:  "To end it: shoal stack restrictions --end",
+	shoalapi.ActionEndMaintenance:  "To end the maintenance: shoal stack maintenance --off",
 }
 
 // explainRefusal returns the error of an operation that these findings refuse.
