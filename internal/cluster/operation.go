@@ -53,7 +53,7 @@ const (
 	OperationRemove  OperationAction = "remove"
 	// OperationAwait is only a step. It changes nothing, and waits for a service that was started already.
 	OperationAwait OperationAction = "await"
-	// OperationKeep is only a step. It marks a secret that a stack's removal leaves for the data.
+	// OperationKeep is only a step. It stands for a secret or a history that a stack's removal leaves for the data.
 	OperationKeep OperationAction = "keep"
 )
 
@@ -64,7 +64,7 @@ func (a OperationAction) EndsTasks() bool { return a == OperationStop || a == Op
 type OperationStep struct {
 	Action OperationAction
 	// Object is "service", "secret", "config", "network", "volume", "follow" for a Git deployment, "preview" or
-	// "stack". To start a stack wakes it, and to remove a stack deletes its revisions.
+	// "stack". To start a stack wakes it, to keep it sets its revisions aside, and to remove it deletes them.
 	Object Kind
 	// Name is the object's full name, or the source of a Git deployment.
 	Name string
@@ -86,7 +86,7 @@ func (o *Operation) IsRunning() bool { return o.EndedAt.IsZero() }
 // IsRemovingStack reports whether the operation removes a whole stack, and has yet to delete it or its data.
 func (o *Operation) IsRemovingStack() bool {
 	return o.IsRunning() && slices.ContainsFunc(o.Steps()[o.Made:], func(step OperationStep) bool {
-		return step.Action == OperationRemove && (step.Object == KindStack || step.Object == KindVolume)
+		return o.Action == OperationRemove && (step.Object == KindStack || step.Object == KindVolume)
 	})
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"slices"
@@ -44,6 +45,11 @@ type Stack struct {
 	// Missed names the services that should have been running when they were removed, unless that was planned. A name
 	// counts only while its service is absent, and part of the live revision.
 	Missed []string `json:",omitempty"`
+	// RemovedSpecs has the specs with which removed services have last run, where the revision that has served has
+	// others. It is emptied when the next revision goes live.
+	RemovedSpecs map[string]swarm.ServiceSpec `json:",omitempty"`
+	// KeptHistory is set from `compose down` until the next deploy. Meanwhile the stack counts as removed.
+	KeptHistory *KeptHistory `json:",omitempty"`
 	// WithoutRestart names, in order, the services to which their last deploy gave no restart policy. Their specs have
 	// "on-failure", and another value there would replace the tasks of an unchanged file. See [Stack.MayBeOneOff].
 	WithoutRestart []string `json:",omitempty"`
@@ -51,6 +57,13 @@ type Stack struct {
 	Project Project `json:",omitzero"`
 	// ShownLimitations is a hash of the limitations that a deploy has shown last, which the next need not repeat.
 	ShownLimitations string `json:",omitempty"`
+}
+
+// KeptHistory holds the fields of a removed [Stack] that its checkpoints need to go back with their code.
+type KeptHistory struct {
+	Outcomes     []Outcome
+	States       []StackState                 `json:",omitempty"`
+	RemovedSpecs map[string]swarm.ServiceSpec `json:",omitempty"`
 }
 
 // ServicePort names a TCP port of a service's containers.
@@ -112,7 +125,8 @@ func (s *Stack) KeepsRestrictions() bool { return len(s.HandRestrictions) > 0 }
 
 // OutlastsRevisions reports whether the record must stay when the stack is removed.
 func (s *Stack) OutlastsRevisions() bool {
-	return len(s.HandRestrictions)+len(s.LoopbackPorts)+len(s.Former)+len(s.Project.Mounted) > 0
+	return len(s.HandRestrictions)+len(s.LoopbackPorts)+len(s.Former)+len(s.Project.Mounted) > 0 ||
+		s.KeptHistory != nil
 }
 
 func (*Stack) Kind() Kind                      { return KindStack }
@@ -187,8 +201,9 @@ func (s *Stack) Specs() iter.Seq[*swarm.ServiceSpec] {
 // SpecsInUse yields [Stack.Specs] and the specs of the restore points. The images, secrets and configs that they name
 // must stay.
 func (s *Stack) SpecsInUse() iter.Seq[*swarm.ServiceSpec] {
-	specs := slices.Collect(s.Specs())
-	for _, state := range s.States {
+	specs, kept := slices.Collect(s.Specs()), cmp.Or(s.KeptHistory, &KeptHistory{})
+	removed := []StackState{{Services: s.RemovedSpecs}, {Services: kept.RemovedSpecs}}
+	for _, state := range slices.Concat(s.States, kept.States, removed) {
 		for _, name := range slices.Sorted(maps.Keys(state.Services)) {
 			specs = append(specs, new(state.Services[name]))
 		}

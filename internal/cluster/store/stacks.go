@@ -23,11 +23,21 @@ func (s *Snapshot) StackServices(stack string) []*cluster.Service {
 	})
 }
 
-// Revisions returns the configs that hold a stack's revisions, oldest first.
+// Revisions returns the configs that hold a stack's revisions, oldest first. A stack that is down has none.
 func (s *Snapshot) Revisions(stack string) []*cluster.Config {
+	if s.IsDown(stack) {
+		return nil
+	}
+
 	return slices.SortedFunc(listByIndex[*cluster.Config](s, byStack, stack), func(a, b *cluster.Config) int {
 		return cmp.Compare(cluster.RevisionNumber(&a.Spec), cluster.RevisionNumber(&b.Spec))
 	})
+}
+
+// IsDown reports whether a stack was removed, and keeps its history for the next deploy.
+func (s *Snapshot) IsDown(stack string) bool {
+	record, exists := Get[*cluster.Stack](s, stack)
+	return exists && record.KeptHistory != nil
 }
 
 func stackMark(o cluster.Object) string {

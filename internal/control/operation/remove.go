@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/check"
 	"shoal.dev/shoal/internal/lib/text"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // planServiceRemoval removes some services. As under `docker compose down SERVICE`, their dependents go too.
@@ -41,7 +42,7 @@ func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 	}
 
 	p.checkProtection()
-	if p.request.Removal.DeletesVolumes && len(p.graph.services)+len(p.Revisions) == 0 {
+	if p.request.Removal.DeletesVolumes && len(p.graph.services)+len(p.Revisions) == 0 && !p.Snap.IsDown(p.Stack) {
 		return p.addDataRemoval(nil, p.planKeptSecretsRemoval())
 	}
 
@@ -62,10 +63,24 @@ func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 	if len(*last)+len(objects)+len(p.Revisions) == 0 {
 		return nil
 	}
-	*last = append(*last, newRemoval(cluster.KindStack, p.Stack, p.Stack))
+
+	end := newRemoval(cluster.KindStack, p.Stack, p.Stack)
+	if p.keepsHistory() {
+		end.Action = cluster.OperationKeep
+	}
+	*last = append(*last, end)
 
 	p.describeRemains()
 	return p.addDataRemoval(stages, objects)
+}
+
+// keepsHistory reports whether a stack's revisions and configs outlast its removal. Under Compose, `down` and `up` are
+// the usual way to upgrade, so that upgrade must be able to go back with its data like any other.
+func (p *planner) keepsHistory() bool {
+	options := p.request.Removal
+	isProjectsDown := options.Folder != nil && !options.IsStackRm && !options.DeletesVolumes
+	hasServed := slices.ContainsFunc(p.Revisions, func(r Revision) bool { return r.WasLive })
+	return isProjectsDown && (hasServed || p.Snap.IsDown(p.Stack)) && homes.StackHoldsData(p.Snap, p.Stack)
 }
 
 func newRemoval(kind cluster.Kind, name, id string) cluster.OperationStep {
@@ -96,9 +111,10 @@ func (p *planner) planObjectRemoval() (steps []cluster.OperationStep) {
 		}
 	}
 
+	keepsHistory := p.keepsHistory()
 	for _, c := range listOfStack[*cluster.Config](p.Snap, p.Stack) {
 		switch {
-		case cluster.RevisionNumber(&c.Spec) > 0:
+		case keepsHistory, cluster.RevisionNumber(&c.Spec) > 0 && !p.Snap.IsDown(p.Stack):
 		case slices.Contains(options.ExternalConfigs, c.Spec.Name):
 			p.find(check.KeptObject, shoalapi.Remedy{}, "Keeping config %s", c.Spec.Name)
 		default:

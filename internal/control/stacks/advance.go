@@ -140,7 +140,7 @@ func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *
 	case view.State() == cluster.RevisionLive:
 		d.recordChangedServices(stack)
 		o.State, o.WasLive, stack.Rollout = cluster.RevisionLive, true, nil
-		o.Stayed, o.Working, o.Connected = nil, nil, nil
+		o.Stayed, o.Working, o.Connected, stack.RemovedSpecs = nil, nil, nil, nil
 	default:
 		o.State = view.State()
 	}

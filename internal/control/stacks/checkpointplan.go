@@ -94,7 +94,7 @@ type checkpointPlan struct {
 	change cluster.ProgramChange
 	// takesDefaults means that the stack takes checkpoints without a label.
 	takesDefaults bool
-	// wasRemoved means that the stack has neither services nor revisions, as after `compose down`.
+	// wasRemoved means that the stack has neither services nor revisions, as after its removal.
 	wasRemoved bool
 
 	required, cheap []string

@@ -240,6 +240,8 @@ func (d draft) makeStep(ctx context.Context, stack string, step cluster.Operatio
 	switch {
 	case step.Action == cluster.OperationAwait, step.Object == cluster.KindVolume: // a rehearsal asks no node
 		return nil
+	case step.Object == cluster.KindStack && step.Action == cluster.OperationKeep:
+		return d.keepHistory(ctx, stack)
 	case step.Action == cluster.OperationKeep:
 		return d.KeepOrRemoveSecret(ctx, step.ID, func(*store.Snapshot, *cluster.Secret) string { return step.KeptFor })
 	case step.Object == cluster.KindStack && step.Action == cluster.OperationStart:
@@ -292,17 +294,20 @@ func (d draft) operateService(ctx context.Context, step cluster.OperationStep) e
 	return d.m.OperateService(ctx, s, *spec)
 }
 
-// removeRevisions removes a stack's revisions, which ends its rollout, and the services that the rollout has created
-// since the removal's plan.
-func (d draft) removeRevisions(ctx context.Context, stack string) (err error) {
-	var ids []string
-	for _, s := range d.snapshot().StackServices(stack) {
-		ids = append(ids, s.ID)
-	}
-
-	err = d.removeAsPlanned(ctx, ids)
+// removeRevisions removes a stack's revisions, which ends its rollout.
+func (d draft) removeRevisions(ctx context.Context, stack string) error {
+	err := d.removeLateServices(ctx, stack)
 	for _, config := range d.snapshot().Revisions(stack) {
 		err = cmp.Or(err, d.RemoveConfig(ctx, config.ID))
 	}
 	return err
+}
+
+// removeLateServices removes the services that a rollout has created since the plan of their stack's removal.
+func (d draft) removeLateServices(ctx context.Context, stack string) error {
+	var ids []string
+	for _, s := range d.snapshot().StackServices(stack) {
+		ids = append(ids, s.ID)
+	}
+	return d.removeAsPlanned(ctx, ids)
 }

@@ -49,15 +49,19 @@ func loadStack(snap *store.Snapshot, name string) *cluster.Stack {
 }
 
 // putStack writes a stack if it has changed, without the outcomes of revisions that are gone. With the last, all of it
-// goes but its kept restrictions.
+// goes but what outlasts a removal.
 func putStack(tx *store.Tx, stack *cluster.Stack) {
 	latest := stack.Latest().ID
-	stack.Outcomes = slices.DeleteFunc(stack.Outcomes, func(o cluster.Outcome) bool {
+	exists := func(o cluster.Outcome) bool {
 		_, exists := store.Get[*cluster.Config](tx.Snapshot, o.ID)
-		return !exists
-	})
+		return exists
+	}
+	stack.Outcomes = slices.DeleteFunc(stack.Outcomes, func(o cluster.Outcome) bool { return !exists(o) })
 	if stack.Latest().ID != latest {
 		stack.Rollout = nil
+	}
+	if stack.KeptHistory != nil && !slices.ContainsFunc(stack.KeptHistory.Outcomes, exists) {
+		stack.KeptHistory = nil
 	}
 
 	if len(stack.HandRestrictions) == 0 { // as it is after a round trip through the store
@@ -73,6 +77,7 @@ func putStack(tx *store.Tx, stack *cluster.Stack) {
 			LoopbackPorts:    stack.LoopbackPorts,
 			HandRestrictions: stack.HandRestrictions,
 			Former:           stack.Former,
+			KeptHistory:      stack.KeptHistory,
 			Project:          keepProjectOfRemoved(tx.Snapshot, stack),
 		}
 	}

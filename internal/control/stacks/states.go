@@ -64,8 +64,12 @@ func describeState(snap *store.Snapshot, stack string, deployed rollout.Specs) (
 		}
 	}
 
+	// The data of a stack whose services are all gone belongs to those that it had last.
+	removed := loadStack(snap, stack).RemovedSpecs
 	for name := range deployed {
-		if !exists[name] {
+		if spec, differs := removed[name]; differs && len(exists) == 0 {
+			state.Services[name] = spec
+		} else if !exists[name] && len(exists) > 0 {
 			state.Removed = addSorted(state.Removed, name)
 		}
 	}

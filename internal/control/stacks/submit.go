@@ -440,6 +440,7 @@ func (d draft) begin(
 ) error {
 	wasLive := stack.Rollout == nil || findSuccessor(d.snapshot(), stack) != nil
 	inputs, lastNumber := stack.InputsInForce(), stack.Latest().Number
+	d.resumeHistory(stack)
 	if err := d.saveRemovedState(ctx, sub, stack); err != nil {
 		return err
 	}
