@@ -6,7 +6,6 @@ import (
 	"maps"
 	"path"
 	"slices"
-	"strings"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
@@ -64,12 +63,7 @@ func (r *runner) listSlotVolumes(ctx context.Context, t *cluster.Task, image str
 
 		var declared []string
 		if img.Config != nil {
-			// Nobody has agreed that a built program's own folder keeps the code of an earlier build.
-			declared = slices.DeleteFunc(slices.Collect(maps.Keys(img.Config.Volumes)), func(target string) bool {
-				return cluster.IsSwarmImage(c.Image) &&
-					strings.HasPrefix(img.Config.WorkingDir+"/", path.Clean(target)+"/") &&
-					!slices.Contains(cluster.DataFolders, path.Base(target))
-			})
+			declared = slices.Collect(maps.Keys(img.Config.Volumes))
 		}
 		c.Mounts = cluster.WithSlotVolumes(t.ServiceName, t.Labels[cluster.LabelStack], &c, declared)
 	}

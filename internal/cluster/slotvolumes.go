@@ -22,9 +22,7 @@ var (
 	// unusualInName matches what a volume's name cannot show of a path. Dots stand for its slashes.
 	unusualInName = regexp.MustCompile(`[^a-zA-Z0-9_/-]+`)
 
-	// DataFolders has the usual names of the folders in which programs keep their data.
-	DataFolders = []string{"data", "uploads", "upload", "storage", "media", "backups", "wp-content"}
-	// codeFolders has those of what a build installs or compiles.
+	// codeFolders has the usual names of the folders that a build installs or compiles.
 	codeFolders = []string{
 		"node_modules", "bower_components", "vendor", "bundle", "venv", ".venv", "site-packages", "deps", "_build",
 		"build", "dist", "target", "bin", "obj", ".next", ".nuxt", ".svelte-kit", ".angular", "__pycache__",
