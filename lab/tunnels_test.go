@@ -47,6 +47,10 @@ func TestUpTriesTheTunnels(t *testing.T) {
 	lt.expect(1, up, `context "198.18.0.1"`, "no packet arrives from node1 to node2", "run the same command again")
 	lt.run(up+" --force", "WARNING for the tunnels")
 
+	// The swarm finds the closed port by itself, which does not prevent an upgrade.
+	lt.waitMention(1, "network loses traffic between node1 and node2", "alert", "ls")
+	lt.expect(1, "shoal swarm health", "a tunnel is broken: no packet arrives from node1 to node2")
+
 	// The upgrade has not closed the port.
 	lt.packNewer("newer", "")
 	lt.run("shoal upgrade --from newer", "Upgraded 2 nodes", "WARNING for the tunnels")
@@ -58,4 +62,5 @@ func TestUpTriesTheTunnels(t *testing.T) {
 	lt.onMachine(1, remedy)
 	lt.onMachine(2, remedy)
 	lt.run(up, "Full-sized packets pass both ways through 1 tunnel.")
+	lt.waitMention(1, "Status: ok", "swarm", "health")
 }

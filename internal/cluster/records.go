@@ -60,6 +60,16 @@ type Node struct {
 	MaintenanceUntil time.Time `json:"MaintenanceUntil,omitzero"`
 	// UnsupportedLimits names the limits that the node's kernel cannot enforce: "memory", "cpus" or "pids".
 	UnsupportedLimits []string `json:",omitempty"`
+	// BrokenTunnel is one of the node's tunnels that fail the leader's tests, or zero.
+	BrokenTunnel BrokenTunnel `json:"BrokenTunnel,omitzero"`
+}
+
+// BrokenTunnel is a tunnel to another node that loses packets.
+type BrokenTunnel struct {
+	// Peer is the other node's ID.
+	Peer string
+	// Fault describes what is wrong and what to do, with both nodes' names.
+	Fault string
 }
 
 // MaxMaintenance is the furthest that [Node.MaintenanceUntil] may lie ahead.
@@ -310,6 +320,7 @@ func (n *Node) MergeState(from Object) {
 	n.Boot = f.Boot
 	n.Uplink = f.Uplink
 	n.UnsupportedLimits = f.UnsupportedLimits
+	n.BrokenTunnel = f.BrokenTunnel
 }
 
 // MergeState implements [Object].

@@ -44,6 +44,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		AdvertiseAddr: st.AdvertiseAddr,
 		DataPathAddr:  st.DataPathAddr,
 		DataPathPort:  st.DataPathPort,
+		HasTunnels:    n.machine.TunnelTo != nil,
 		RaftKey:       st.RaftKey,
 		HasLog:        st.HasLog,
 		Managers:      st.Managers,

@@ -9,6 +9,8 @@ type SwarmHealth struct {
 	// Status is StatusOK, StatusDegraded or StatusNoQuorum. Reasons explains any status other than StatusOK.
 	Status  string
 	Reasons []string
+	// BrokenTunnels is the number of Reasons that are about tunnels between nodes, which the managers do not need.
+	BrokenTunnels int `json:",omitempty"`
 	// Warnings lists settings that are probably wrong but may be intended.
 	Warnings []string `json:",omitempty"`
 	// Leader is the leader's node ID, or "" if there is none.

@@ -32,6 +32,7 @@ func builtIns() []Rule {
 		builtIn("managers", warning, minute, "a manager cannot be reached", eachNode(managerUnreachable)),
 		builtIn("node-down", critical, minute, "a node is down and not drained", eachNode(nodeDown)),
 		builtIn("node-clone", warning, atOnce, "two machines claim to be one node", eachNode(nodeClone)),
+		builtIn(status.RuleTunnel, critical, atOnce, "a tunnel between nodes is broken", brokenTunnels),
 		builtIn(DiskRule, warning, 5*minute, "a disk is over 85 % full", eachNode(nodeDisk)),
 		builtIn("node-memory", warning, 5*minute, "under 5 % of memory is available", eachNode(nodeMemory)),
 		builtIn("clock", warning, 10*minute, "a node's clock is over 30 s off", eachNode(nodeClock)),

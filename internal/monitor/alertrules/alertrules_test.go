@@ -241,6 +241,18 @@ func TestNodeDown(t *testing.T) {
 	f.expect("service-down")
 }
 
+func TestBrokenTunnelsMakeOneAlert(t *testing.T) {
+	f := newFixture(t)
+	for _, id := range []string{"b", "c"} {
+		f.Node(id, func(n *cluster.Node) { n.BrokenTunnel = cluster.BrokenTunnel{Peer: "a", Fault: "open " + id} })
+	}
+	f.node(func(n *cluster.Node) { n.BrokenTunnel = cluster.BrokenTunnel{Peer: "b", Fault: "open b"} })
+	f.expect("tunnel: loses traffic between host-a and host-b, between host-a and host-c: open b")
+
+	f.node(func(n *cluster.Node) { n.Spec.Labels = map[string]string{cluster.LabelAlert: "off"} })
+	f.expect()
+}
+
 func TestSignals(t *testing.T) {
 	for want, change := range map[string]func(*fixture){
 		"node-disk: has used 86 %":   func(f *fixture) { f.report.Limits.Disk = 0.86 },

@@ -3,13 +3,17 @@ package alertrules
 import (
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
@@ -20,6 +24,8 @@ const (
 	expiryLayout  = "2006-01-02 15:04 MST"
 	// clockJumpWarning is how long a jump of the leader's clock stays a problem.
 	clockJumpWarning = time.Hour
+	// shownTunnels is how many tunnels an alert names.
+	shownTunnels = 3
 )
 
 func nodeDown(w *World, n *cluster.Node) Verdict {
@@ -44,6 +50,26 @@ func nodeClone(_ *World, n *cluster.Node) Verdict {
 	}
 	return problem("at %s has a clone at %s", n.Status.Addr, n.Boot.Clone).
 		because("the clone is refused: run 'shoal swarm leave' there, and join again")
+}
+
+// brokenTunnels has one subject for all tunnels, since one node's firewall breaks a tunnel to every other node.
+func brokenTunnels(w *World) iter.Seq2[cluster.AlertSubject, Verdict] {
+	isWatched := func(n *cluster.Node) bool { return n != nil && !cluster.AlertsOff(n.Spec.Labels) }
+	faults := map[string]string{} // by pair of nodes
+	for _, n := range w.nodes {
+		if isWatched(n) && isWatched(w.nodes[n.BrokenTunnel.Peer]) {
+			faults[status.DescribeBrokenTunnel(w.snap, n)] = n.BrokenTunnel.Fault
+		}
+	}
+
+	verdict := fine("has no broken tunnel any more")
+	if pairs := slices.Sorted(maps.Keys(faults)); len(pairs) > 0 {
+		verdict = problem("loses traffic %s", text.ListSome(pairs, shownTunnels)).because(faults[pairs[0]])
+	}
+
+	return func(yield func(cluster.AlertSubject, Verdict) bool) {
+		yield(cluster.AlertSubject{Kind: cluster.KindSwarm, ID: "network", Name: "network"}, verdict)
+	}
 }
 
 func managerUnreachable(w *World, n *cluster.Node) Verdict {

@@ -27,6 +27,8 @@ const (
 type Evidence interface {
 	intent.Records
 	SideTasks(serviceID string) iter.Seq[*cluster.Task]
+	TasksByNode(nodeID string) iter.Seq[*cluster.Task]
+	IngressNetwork() (*cluster.Network, bool)
 	TaskPlatforms(*swarm.TaskSpec) []swarm.Platform
 	NodePlatforms() []swarm.Platform
 	DescribeMissingAddress(*cluster.Service) string

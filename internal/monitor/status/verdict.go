@@ -23,6 +23,7 @@ const (
 	RuleUpdateFailed = "update-failed"
 	RuleJobFailed    = "job-failed"
 	RuleSleepKilled  = "sleep-killed"
+	RuleTunnel       = "tunnel"
 )
 
 // Signals holds what a verdict needs besides the [Evidence]. Either part may be zero.
@@ -75,6 +76,7 @@ func Assess(snap Evidence, s *cluster.Service, now time.Time, signals Signals, p
 	default:
 		a.judgeServing(signals.Requests.Services[s.ID])
 		a.judgeAddresses()
+		a.judgeTunnels()
 	}
 	return a.Assessment
 }

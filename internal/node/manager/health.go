@@ -32,6 +32,8 @@ const (
 	minDiskFree = 0.1
 	// maxClockOffset is the tolerated clock skew. Skew first affects certificates and the order of log lines.
 	maxClockOffset = protocol.MaxClockOffset
+	// maxTunnelProblems limits the tunnels that are named. One node's firewall breaks a tunnel to every other node.
+	maxTunnelProblems = 10
 )
 
 // pathHealth responds to a POST with a healthReport.
@@ -235,6 +237,8 @@ func assessHealth(
 
 	h.Reasons = append(h.Reasons, pendingPromotions(snap, servers)...)
 	h.Reasons = append(h.Reasons, planningProblems(snap, reports)...)
+	tunnels := tunnelProblems(snap)
+	h.Reasons, h.BrokenTunnels = append(h.Reasons, tunnels...), len(tunnels)
 	slices.SortFunc(h.Managers, func(a, b shoalapi.ManagerHealth) int {
 		if a.Hostname != b.Hostname {
 			return strings.Compare(a.Hostname, b.Hostname)
@@ -294,6 +298,19 @@ func planningProblems(snap *store.Snapshot, reports []*healthReport) (out []stri
 	}
 
 	return out
+}
+
+// tunnelProblems returns a message for each broken tunnel, up to maxTunnelProblems.
+func tunnelProblems(snap *store.Snapshot) (out []string) {
+	for n := range store.List[*cluster.Node](snap) {
+		if fault := n.BrokenTunnel.Fault; fault != "" {
+			out = append(out, "a tunnel is broken: "+fault)
+		}
+	}
+
+	slices.Sort(out)
+	out = slices.Compact(out)
+	return out[:min(len(out), maxTunnelProblems)]
 }
 
 // renewalOverdue reports whether a certificate is past 90% of its lifetime. Renewal starts between 50% and 80%.

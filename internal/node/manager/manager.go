@@ -82,6 +82,8 @@ type Config struct {
 
 	// SingleNodeCause, if set, is why this host can have no other nodes. The manager then admits none.
 	SingleNodeCause error
+	// HasTunnels is false on a simulated machine, whose tunnels cannot be tested.
+	HasTunnels bool
 
 	// Planners run while this manager is the leader.
 	Planners []reconcile.Planner

@@ -93,7 +93,7 @@ func (m *Manager) leaderJobs() []leaderJob {
 	runRollouts := func(ctx context.Context) { deploys.RunRollouts(ctx, m.store, m.log) }
 	runPreviews := func(ctx context.Context) { deploys.RunPreviews(ctx, m.store, m.log) }
 	runOperations := func(ctx context.Context) { deploys.RunOperations(ctx, m.store, m.cfg.Engines, m.log) }
-	return append(jobs, runPreviews, m.runPlanners, m.watchDemotions, m.runSwitches,
+	return append(jobs, runPreviews, m.runPlanners, m.watchDemotions, m.runSwitches, m.watchTunnels,
 		m.postpone(runRollouts, (*cluster.Swarm).IsRestoring), m.postpone(runOperations, (*cluster.Swarm).IsRestoring))
 }
 

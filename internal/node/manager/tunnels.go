@@ -49,29 +49,36 @@ type TunnelCheck struct {
 // CheckTunnels sends test packets between each selected node and up to ten others, and returns a verdict on each pair.
 // It needs no leader, and takes seconds only if something is wrong.
 func (m *Manager) CheckTunnels(ctx context.Context, c TunnelCheck) []shoalapi.Tunnel {
-	snap := m.store.Snapshot()
-	_, hasMesh := snap.IngressNetwork()
-
-	var all []tunnelcheck.Node
+	all := listTunnelNodes(m.store.Snapshot(), c.WireGuard)
 	chosen := c.NodeIDs
+	if len(chosen) == 0 {
+		for _, n := range all {
+			chosen = append(chosen, n.ID)
+		}
+	}
+
+	return m.checkTunnelPairs(ctx, tunnelcheck.ChoosePairs(all, chosen, c.Preferred), c.WireGuard)
+}
+
+func listTunnelNodes(snap *store.Snapshot, wireGuard bool) (all []tunnelcheck.Node) {
+	_, hasMesh := snap.IngressNetwork()
 	for n := range store.List[*cluster.Node](snap) {
 		all = append(all, tunnelcheck.Node{
 			ID:          n.ID,
 			Name:        control.NodeDisplayName(snap, n.ID),
 			Addr:        n.TunnelAddr(),
 			IsBehindNAT: n.IsBehindNAT(),
-			Obstacle:    tunnelObstacle(n, hasMesh || c.WireGuard),
+			Obstacle:    tunnelObstacle(n, hasMesh || wireGuard),
 		})
-		if len(c.NodeIDs) == 0 {
-			chosen = append(chosen, n.ID)
-		}
 	}
+	return all
+}
 
-	pairs := tunnelcheck.ChoosePairs(all, chosen, c.Preferred)
-	if slices.ContainsFunc(all, func(n tunnelcheck.Node) bool { return n.IsBehindNAT }) {
-		m.nameRelays(snap, pairs)
+func (m *Manager) checkTunnelPairs(ctx context.Context, pairs []tunnelcheck.Pair, wireGuard bool) []shoalapi.Tunnel {
+	if slices.ContainsFunc(pairs, func(p tunnelcheck.Pair) bool { return p.From.IsBehindNAT || p.To.IsBehindNAT }) {
+		m.nameRelays(m.store.Snapshot(), pairs)
 	}
-	return tunnelcheck.Check(ctx, tunnelNodes{m}, pairs, c.WireGuard)
+	return tunnelcheck.Check(ctx, tunnelNodes{m}, pairs, wireGuard)
 }
 
 // nameRelays sets the relay of each pair that has one.

@@ -243,7 +243,7 @@ func (u *upgradeRun) checkNode(n swarm.Node) error {
 
 func (u *upgradeRun) checkHealth(ctx context.Context) error { return checkHealth(ctx, u.cli) }
 
-// checkHealth returns nil if `swarm health` is ok.
+// checkHealth returns nil if `swarm health` is ok, apart from broken tunnels, which make no restart less safe.
 func checkHealth(ctx context.Context, cli command.Cli) error {
 	resp, err := daemon.Do(ctx, cli, http.MethodGet, shoalapi.PathSwarmHealth, "", nil)
 	if err != nil {
@@ -255,7 +255,7 @@ func checkHealth(ctx context.Context, cli command.Cli) error {
 	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&health); err != nil {
 		return err
 	}
-	if health.Status != shoalapi.StatusOK {
+	if health.Status != shoalapi.StatusOK && len(health.Reasons) > health.BrokenTunnels {
 		return fmt.Errorf("the swarm is not healthy: %s; see: shoal swarm health", strings.Join(health.Reasons, "; "))
 	}
 
