@@ -69,6 +69,9 @@ func Diagnose(snap Evidence, s *cluster.Service, now time.Time) []cluster.Findin
 	d.checkRecentRevision()
 	d.checkKilledTasks(slots, in)
 	d.checkWarnings(slots)
+	if lost := describeLostTraffic(snap, slots); lost != "" {
+		d.add(cluster.FindingWarning, lost+": "+tunnelAdvice)
+	}
 	d.checkLastRun()
 	d.checkCertificates()
 	if missing := snap.DescribeMissingAddress(s); missing != "" {

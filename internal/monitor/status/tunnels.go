@@ -22,42 +22,48 @@ func DescribeBrokenTunnel(snap Evidence, n *cluster.Node) string {
 	return fmt.Sprintf("between %s and %s", min(a, b), max(a, b))
 }
 
+// tunnelAdvice follows the problem that [describeLostTraffic] returns.
+const tunnelAdvice = "their tunnel is broken; see 'shoal swarm health'"
+
 // judgeTunnels finds fault with a sound service whose traffic may have to pass a broken tunnel.
 func (a *assessor) judgeTunnels() {
-	if a.Verdict.Health != shoalapi.HealthOK {
-		return
+	if lost := describeLostTraffic(a.snap, a.Slots); lost != "" && a.Verdict.Health == shoalapi.HealthOK {
+		a.setProblem(shoalapi.HealthDegraded, shoalapi.StateDegraded, RuleTunnel, lost)
+		a.Verdict.Cause = tunnelAdvice
 	}
+}
 
-	for _, slot := range a.Slots {
-		t := slot.FindRunning(a.snap)
+// describeLostTraffic returns the problem of a service with a running task that needs a broken tunnel, or "".
+func describeLostTraffic(snap Evidence, slots []Slot) string {
+	for _, slot := range slots {
+		t := slot.FindRunning(snap)
 		if t == nil {
 			continue
 		}
 
-		n, ok := a.snap.Node(t.NodeID)
-		if !ok {
+		n, ok := snap.Node(t.NodeID)
+		if !ok || n.BrokenTunnel.Peer == "" {
 			continue
 		}
 
-		if pair := DescribeBrokenTunnel(a.snap, n); pair != "" && a.needsTunnel(t, n.BrokenTunnel.Peer) {
-			a.setProblem(shoalapi.HealthDegraded, shoalapi.StateDegraded, RuleTunnel, "loses traffic "+pair)
-			a.Verdict.Cause = "their tunnel is broken; see 'shoal swarm health'"
-			return
+		if pair := DescribeBrokenTunnel(snap, n); pair != "" && needsTunnel(snap, t, n.BrokenTunnel.Peer) {
+			return "loses traffic " + pair
 		}
 	}
+	return ""
 }
 
 // needsTunnel reports whether a task shares a network with another node. All nodes are on the routing mesh.
-func (a *assessor) needsTunnel(t *cluster.Task, nodeID string) bool {
+func needsTunnel(snap Evidence, t *cluster.Task, nodeID string) bool {
 	isShared := func(own swarm.NetworkAttachment) bool {
 		isSame := func(other swarm.NetworkAttachment) bool { return other.Network.ID == own.Network.ID }
-		for other := range a.snap.TasksByNode(nodeID) {
+		for other := range snap.TasksByNode(nodeID) {
 			if !other.Ended() && slices.ContainsFunc(other.NetworksAttachments, isSame) {
 				return true
 			}
 		}
 
-		mesh, ok := a.snap.IngressNetwork()
+		mesh, ok := snap.IngressNetwork()
 		return ok && mesh.ID == own.Network.ID
 	}
 	return slices.ContainsFunc(t.NetworksAttachments, isShared)

@@ -317,10 +317,13 @@ func TestABrokenTunnelDegradesTheServicesThatNeedIt(t *testing.T) {
 	s.Node("b")
 	plantest.Change(s.Swarm, "a", func(n *cluster.Node) { n.BrokenTunnel.Peer = "b" })
 
-	attach := func(t *cluster.Task) { t.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: "n"}}} }
+	attach := func(t *cluster.Task) {
+		t.NetworksAttachments = []swarm.NetworkAttachment{{Network: swarm.Network{ID: "n"}}}
+	}
 	s.addTask(1, swarm.TaskStateRunning, s.runsNow, attach)
 	s.expectPlainVerdict("ok, up")
 
 	s.addTask(1, swarm.TaskStateRunning, attach, func(t *cluster.Task) { t.ServiceID, t.NodeID = "db", "b" })
 	s.expectPlainVerdict("degraded, degraded: loses traffic between host-a and host-b")
+	s.expect("warning: loses traffic between host-a and host-b")
 }
