@@ -45,6 +45,7 @@ const (
 	ImageLookup       code = "image-lookup"       // a registry did not confirm an image
 	RejectedImage     code = "rejected-image"     // a tag means an image that was rolled back
 	ImageVolume       code = "image-volume"       // the data in an image's VOLUME is not kept
+	SmallNetwork      code = "small-network"      // a network has fewer addresses than its services need
 	NetworkSetting    code = "network-setting"    // a network keeps a setting, or has another than it seems
 	AddedEgress       code = "added-egress"       // internal networks give a service an egress label
 	KeptClosed        code = "kept-closed"        // a service keeps a restriction that its file lacks

@@ -95,6 +95,7 @@ var table = map[shoalapi.FindingCode]row{
 	ImageLookup:       {warning, warning, warning},
 	RejectedImage:     {warning, warning, warning},
 	ImageVolume:       {warning, warning, warning},
+	SmallNetwork:      {warning, refusal, refusal},
 	NetworkSetting:    {warning, warning, warning},
 	AddedEgress:       {note, note, note},
 	KeptClosed:        {warning, warning, warning},

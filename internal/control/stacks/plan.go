@@ -62,6 +62,9 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 	if err := checkSleep(before, rehearsal.snapshot(), s); err != nil {
 		return nil, err
 	}
+	if err := s.checkNetworkSizes(before, rehearsal.snapshot()); err != nil {
+		return nil, err
+	}
 
 	p.acceptsInputs, err = rehearsal.checkInputs(ctx, s, merge, p.rollout, before)
 	if err != nil {
