@@ -131,6 +131,8 @@ type Config struct {
 	Boot func() cluster.NodeBoot
 	// Uplink, if set, describes how the node's tunnels leave it.
 	Uplink func() cluster.Uplink
+	// DiskFilled, if set, delivers when [Host.DiskFull] has become positive, which the node then reports at once.
+	DiskFilled <-chan struct{}
 	// UnsupportedLimits is for the same field of [cluster.Node].
 	UnsupportedLimits []string
 	// Edge may be nil: no request then wakes a stack through this node.

@@ -47,6 +47,7 @@ func (a *Agent) reportFacts(ctx context.Context, rt http.RoundTripper, reported 
 	for n := 1; ; n++ {
 		select {
 		case <-tick.C:
+		case <-a.cfg.DiskFilled:
 		case <-ctx.Done():
 			return
 		}

@@ -24,6 +24,7 @@ func TestAFullDiskIsReported(t *testing.T) {
 			return n.StateVersion
 		}
 		f.diskFull.Store(91)
+		f.diskFilled = make(chan struct{})
 		stop := f.startAgent()
 		expectDiskFull(91)
 		f.diskFull.Store(0)
@@ -34,7 +35,12 @@ func TestAFullDiskIsReported(t *testing.T) {
 		}
 
 		f.diskFull.Store(95)
-		expectDiskFull(95)
+		f.diskFilled <- struct{}{}
+		settle(500 * time.Millisecond)
+		if n, _ := f.store.Snapshot().Node("n1"); n.DiskFull != 95 {
+			t.Errorf("the node reports %d before its next tick, want 95", n.DiskFull)
+		}
+
 		stop()
 		f.diskFull.Store(0)
 		f.startAgent()

@@ -44,8 +44,9 @@ type fixture struct {
 	eng          *fakeEngine
 	net          *fakeNetwork
 	dir          string
-	customEngine agent.Engine  // replaces eng if not nil
-	diskFull     atomic.Int64  // result of Host.DiskFull
+	customEngine agent.Engine // replaces eng if not nil
+	diskFull     atomic.Int64 // result of Host.DiskFull
+	diskFilled   chan struct{}
 	hasGPU       atomic.Bool   // whether Host.Describe lists one
 	counterReads atomic.Uint64 // number of Host.Connections calls
 	// firewallWarning holds the result of Host.FirewallWarning.
@@ -146,6 +147,7 @@ func (f *fixture) startAgent() (stop func()) {
 		Membership: agenttest.ConnectFunc(f.connect),
 		Parallel:   4,
 		DiskFault:  f.diskFault,
+		DiskFilled: f.diskFilled,
 		WentDown:   func(time.Time) bool { return f.wentDown.Load() },
 
 		ListProcesses: func(int, string) []agent.Process {

@@ -271,6 +271,7 @@ func (m *member) run(ctx context.Context, n *localNode) error {
 		Boot:       n.describeBoot,
 		Uplink:     func() cluster.Uplink { return m.describeUplink(n) },
 		DiskFault:  func() usage.DiskFault { return n.inspectDisk().Fault },
+		DiskFilled: disk.Filled(),
 		WentDown:   watchReboots(n.cfg.ExecRoot),
 		Edge:       n.machine.Edge,
 		Memory:     n.machine.Memory,

@@ -25,6 +25,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/diskbudget"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -90,7 +91,8 @@ type Request struct {
 // Monitor carries out a swarm member's disk budget. If the disk is still full after a check, the node takes no new tasks.
 type Monitor struct {
 	cfg    Config
-	fullAt atomic.Int64 // see FullAt
+	fullAt atomic.Int64  // see FullAt
+	filled chan struct{} // see Filled
 
 	// Only Run uses the rest.
 	unused    []imagetypes.Summary // as of the last check, the longest unused first
@@ -103,7 +105,7 @@ type Monitor struct {
 }
 
 // New returns a monitor that does nothing until it runs.
-func New(cfg Config) *Monitor { return &Monitor{cfg: cfg} }
+func New(cfg Config) *Monitor { return &Monitor{cfg: cfg, filled: make(chan struct{}, 1)} }
 
 // Run checks the disk periodically and on request, until ctx is done.
 func (m *Monitor) Run(ctx context.Context) error {
@@ -130,6 +132,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 // FullAt returns the usage of bytes or inodes, in percent, at which the node stopped accepting tasks, or 0. It is safe
 // for concurrent use.
 func (m *Monitor) FullAt() int { return int(m.fullAt.Load()) }
+
+// Filled returns a channel that delivers when the node stops accepting tasks.
+func (m *Monitor) Filled() <-chan struct{} { return m.filled }
 
 func (m *Monitor) readState() (diskbudget.State, error) {
 	disk, err := m.cfg.Measure()
@@ -175,6 +180,7 @@ func (m *Monitor) check(ctx context.Context, request diskbudget.Amount) error {
 	switch isFull := m.cfg.Budget.IsFull(state); {
 	case isFull && !state.WasFull:
 		m.fullAt.Store(int64(m.lastUsed))
+		wait.Wake(m.filled)
 		m.cfg.Log.Warn("the disk is nearly full: the node takes no new tasks",
 			"used", m.lastUsed, "limit", m.cfg.Budget.FullPercent)
 	case !isFull && state.WasFull:

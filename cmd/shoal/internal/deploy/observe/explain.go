@@ -98,11 +98,13 @@ func (r *rollout) explainUndone(ctx context.Context, s serviceView) {
 	isUntouched := s.api.Version == r.before[s.Name].Version
 	switch {
 	case slices.ContainsFunc(s.Findings, status.IsCause):
-		// An idle port is a finding of the earlier version, which runs again.
-		isIdlePort := func(f cluster.Finding) bool { return f.Kind == cluster.FindingIdlePort }
+		// An idle port is a finding of the earlier version, which runs again, and no certificate fails a deploy.
+		isUnrelated := func(f cluster.Finding) bool {
+			return f.Kind == cluster.FindingIdlePort || f.Kind == cluster.FindingCertificate
+		}
 
 		var details strings.Builder
-		r.printFindings(ctx, &details, r.cli.Client(), slices.DeleteFunc(slices.Clone(s.Findings), isIdlePort))
+		r.printFindings(ctx, &details, r.cli.Client(), slices.DeleteFunc(slices.Clone(s.Findings), isUnrelated))
 		if details.Len() > 0 {
 			fmt.Fprintf(r.cli.Err(), "service %s has failed:\n%s", s.Name, &details)
 		}
