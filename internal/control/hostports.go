@@ -74,21 +74,30 @@ func refusePort(ctx context.Context, snap *store.Snapshot, port uint32, kind, na
 	return PortTakenError{invalidArgument("port '%d' is already in use by %s as %s", port, owner, kind), name}
 }
 
-// checkClearOfManagers rejects a mesh port that would take the connections to a manager. Nodes could not reconnect,
+// checkClearOfManagers rejects a mesh port that is that of a manager or of its tunnels. Nodes could not reconnect,
 // and once the quorum is lost, the service could not even be removed. A service that has such a port already may keep
-// it, so that it can be mended step by step. old is nil for a new service.
+// it, so that it can be fixed step by step. old is nil for a new service.
 func checkClearOfManagers(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) error {
 	if len(endpointSpec(s.Spec).Ports) == 0 {
 		return nil
 	}
 
+	newlyTakes := func(protocol string, addr netip.AddrPort) bool {
+		return meshTakes(s, protocol, addr) && (old == nil || !meshTakes(old, protocol, addr))
+	}
+
+	tunnelPort, _ := DataPathPort(snap.Swarm().DataPathPort) // validated by `swarm init`
 	for n := range store.List[*cluster.Node](snap) {
 		if n.ManagerStatus == nil {
 			continue
 		}
+		if newlyTakes("udp", netip.AddrPortFrom(n.TunnelAddr(), tunnelPort)) {
+			return invalidArgument("port '%d/udp' is already in use by the tunnels between nodes: choose another",
+				tunnelPort)
+		}
 
 		addr, err := netip.ParseAddrPort(n.ManagerStatus.Addr)
-		if err == nil && meshTakes(s, addr) && (old == nil || !meshTakes(old, addr)) {
+		if err == nil && newlyTakes("tcp", addr) {
 			manager := n.Description.Hostname
 			if visible.To(ctx).SeesStack("") {
 				manager += " at " + addr.String()
@@ -100,11 +109,11 @@ func checkClearOfManagers(ctx context.Context, snap *store.Snapshot, s, old *clu
 	return nil
 }
 
-// meshTakes reports whether the routing mesh sends TCP connections to addr to the tasks of s.
-func meshTakes(s *cluster.Service, addr netip.AddrPort) bool {
+// meshTakes reports whether the routing mesh sends what arrives at addr to the tasks of s.
+func meshTakes(s *cluster.Service, protocol string, addr netip.AddrPort) bool {
 	for _, p := range endpointSpec(s.Spec).Ports {
 		onMesh := p.PublishMode != swarm.PortConfigPublishModeHost
-		if onMesh && p.PublishedPort == uint32(addr.Port()) && portProtocol(p) == "tcp" {
+		if onMesh && p.PublishedPort == uint32(addr.Port()) && portProtocol(p) == protocol {
 			publishing, _ := cluster.PortPublishingOf(s.Spec.Labels) // validated with the spec
 			options, _ := publishing.For(p)
 			return options.ListensOn(addr.Addr())

@@ -69,6 +69,11 @@ func TestTheMeshCannotTakeAManagersPort(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 
+	tunnels := port(4789, 80)
+	tunnels.Protocol = "udp"
+	_, err = c.CreateService(t.Context(), spec("tunnels", 1, tunnels), control.UpdateOptions{})
+	wantInvalid(t, err, "port '4789/udp' is already in use by the tunnels")
+
 	udp := port(2377, 80)
 	udp.Protocol = "udp"
 	elsewhere := spec("elsewhere", 1, port(2377, 80), udp)

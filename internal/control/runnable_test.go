@@ -85,6 +85,7 @@ func TestSettingsThatWorkOnNoNode(t *testing.T) {
 		{onHost("host", 8079), "port 80 cannot be published from the host network"},
 		{onHost("host", 80), ""},
 		{func(s *S) { s.TaskTemplate.ContainerSpec.Dir = "srv" }, "needs to be an absolute path"},
+		{func(s *S) { s.TaskTemplate.ContainerSpec.Env = []string{"A=\x00"} }, "variable A contains a NUL byte"},
 		{func(s *S) { s.TaskTemplate.ContainerSpec.StopSignal = "NOPE" }, "NOPE"},
 		{func(s *S) { s.TaskTemplate.ContainerSpec.Hostname = strings.Repeat("h", 65) }, "is too long"},
 		{func(s *S) { s.TaskTemplate.ContainerSpec.OomScoreAdj = 1001 }, "range for oom score adj"},

@@ -37,7 +37,7 @@ func Problems(spec *swarm.ServiceSpec) []error {
 	if c := spec.TaskTemplate.ContainerSpec; c != nil {
 		errs = append(errs, checkContainerOptions(c))
 		errs = append(errs, findHostSysctls(c.Sysctls)...)
-		errs = append(errs, findLongArguments(c)...)
+		errs = append(errs, findInvalidArguments(c)...)
 
 		targets := map[string]bool{}
 		for _, m := range c.Mounts {
@@ -136,12 +136,15 @@ func findLongLists(spec *swarm.ServiceSpec) (errs []error) {
 	return errs
 }
 
-// findLongArguments returns an error for each variable or argument that fails with "Argument list too long".
-func findLongArguments(c *swarm.ContainerSpec) (errs []error) {
+// findInvalidArguments returns an error for each variable or argument with which Linux starts no program.
+func findInvalidArguments(c *swarm.ContainerSpec) (errs []error) {
 	check := func(what, text string) {
 		if len(text) > maxArgument {
 			errs = append(errs, fmt.Errorf("%s has %d bytes, and Linux allows %d: pass it as a file, in a config or a secret",
 				what, len(text), maxArgument))
+		}
+		if strings.ContainsRune(text, 0) {
+			errs = append(errs, fmt.Errorf("%s contains a NUL byte: pass it as a file, in a config or a secret", what))
 		}
 	}
 
