@@ -22,6 +22,8 @@ const (
 	ProbePath = "/.well-known/shoal/edge"
 	// ChallengePath, followed by a token, responds to an HTTP-01 challenge (RFC 8555).
 	ChallengePath = "/.well-known/acme-challenge/"
+	// ChallengeProbePath is [ProbePath] for port 80, of which a proxy such as Cloudflare's may pass only challenges.
+	ChallengeProbePath = ChallengePath + "shoal-edge"
 )
 
 // Config holds everything that an edge needs. It is the same on all nodes, and immutable. A field that grows with the

@@ -80,8 +80,8 @@ func (is *issuer) probe(ctx context.Context, host string) (plainWorks bool, err 
 // proxy, which may be what protects the site.
 func (is *issuer) describeStranger(addr netip.Addr) error {
 	if slices.ContainsFunc(reach.CloudflareSubnets(), func(p netip.Prefix) bool { return p.Contains(addr) }) {
-		return fmt.Errorf("the check gets no further than Cloudflare's proxy at %s: add an origin "+
-			"certificate as your own, or list the name in the label shoal.dns", addr)
+		return fmt.Errorf("the check gets no further than Cloudflare's proxy at %s: let it pass %s over HTTP, add an "+
+			"origin certificate as your own, or list the name in the label shoal.dns", addr, httproute.ChallengePath)
 	}
 	return fmt.Errorf("another server responds at %s: point the name only at %s", addr, is.describeEdgeAddress())
 }
@@ -167,7 +167,7 @@ func (is *issuer) resolve(ctx context.Context, host string) ([]netip.Addr, error
 	return addrs[:min(len(addrs), maxProbedAddrs)], nil
 }
 
-// probeAddr requests [httproute.ProbePath] from one address. It follows no redirect, and reveals nothing of the response.
+// probeAddr requests the edge's token from one address. It follows no redirect, and reveals nothing of the response.
 func (is *issuer) probeAddr(ctx context.Context, scheme, host string, addr netip.Addr, port string) probeResult {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -181,7 +181,12 @@ func (is *issuer) probeAddr(ctx context.Context, scheme, host string, addr netip
 		DisableKeepAlives:   true,
 	}
 
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+host+httproute.ProbePath, nil)
+	path := httproute.ProbePath
+	if scheme == "http" {
+		path = httproute.ChallengeProbePath
+	}
+
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+"://"+host+path, nil)
 	if err != nil {
 		return nobody
 	}

@@ -412,11 +412,14 @@ func (t *table) choose(x *exchange, r *httproute.Request) *route {
 
 // wellKnown returns the response to a probe or challenge. Other challenges pass, since a task may have ordered them.
 func (t *table) wellKnown(r *httproute.Request) (string, bool) {
+	if r.Path == httproute.ProbePath || r.Path == httproute.ChallengeProbePath {
+		return t.config.Token, true
+	}
 	if token, ok := strings.CutPrefix(r.Path, httproute.ChallengePath); ok {
 		challenge := t.config.Challenges[r.Host]
 		return challenge.Response, token != "" && token == challenge.Token
 	}
-	return t.config.Token, r.Path == httproute.ProbePath
+	return "", false
 }
 
 // match returns the first route that matches and its index, or nil and the number of routes.
