@@ -84,7 +84,7 @@ func TestUndoBadRelease(t *testing.T) {
 }
 
 // badWordPress upgrades the files and the tables when it starts, as WordPress does, and breaks both. It stays healthy.
-const badWordPress = `FROM wordpress:6
+const badWordPress = `FROM wordpress:7
 COPY upgrade.php /
 ENTRYPOINT ["bash", "-c", "cp /upgrade.php index.php; rm -rf wp-content/uploads; exec entrypoint apache2-foreground"]
 `

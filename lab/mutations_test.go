@@ -65,7 +65,7 @@ func listMutatedProjects() []mutatedProject {
 	return []mutatedProject{one, two, {
 		name:        "wordpress",
 		dir:         "../examples/wordpress",
-		images:      []string{"wordpress:6", "mariadb:10.11"},
+		images:      []string{"wordpress:7", "mariadb:10.11"},
 		stateful:    []string{"db", "web"},
 		faultStride: 5,
 		seed:        (*mutatedSite).seedWordPress,

@@ -7,7 +7,7 @@ x-health: &health
 
 services:
   web:
-    image: wordpress:6
+    image: wordpress:7
     environment:
       WORDPRESS_DB_HOST: db
       WORDPRESS_DB_NAME: wordpress

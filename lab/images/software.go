@@ -93,7 +93,7 @@ var recipes = []recipe{
 		},
 	},
 	{
-		name:     "wordpress:6",
+		name:     "wordpress:7",
 		packages: []string{"wordpress", "wordpress-theme-twentytwentythree", "libapache2-mod-php", "php-xml", "curl"},
 		without:  []string{"mariadb-client", "mariadb-client-core"},
 		extra:    []entry{file("etc/ssl/certs/ca-certificates.crt", 0o644, nil)},

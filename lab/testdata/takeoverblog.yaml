@@ -2,7 +2,7 @@
 version: "3.8"
 services:
   web:
-    image: wordpress:6
+    image: wordpress:7
     environment:
       WORDPRESS_DB_HOST: db
       WORDPRESS_DB_NAME: wordpress
