@@ -182,7 +182,7 @@ func (h *Hetzner) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case token != "Bearer "+HetznerToken && token != "Bearer "+HetznerReadOnlyToken:
 		writeHetzner(w, r, hetznerRefusal{http.StatusUnauthorized, "unauthorized"})
 	case token != "Bearer "+HetznerToken && r.Method != http.MethodGet: // the reference, "Errors"
-		writeHetzner(w, r, hetznerRefusal{http.StatusForbidden, "token_readonly"})
+		writeHetzner(w, r, hetznerRefusal{http.StatusForbidden, "forbidden"})
 	case h.requests%throttleEvery == 0:
 		writeHetzner(w, r, hetznerRefusal{http.StatusTooManyRequests, "rate_limit_exceeded"})
 	default:

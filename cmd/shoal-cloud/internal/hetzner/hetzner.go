@@ -162,6 +162,8 @@ func explainToken(err error) error {
 		return errors.New("the token in " + envToken + " is not valid: create one in Hetzner's console")
 	case hcloud.IsError(err, codeReadOnly):
 		return errors.New("the token in " + envToken + " may only read: create one with \"Read & Write\"")
+	case hcloud.IsError(err, hcloud.ErrorCodeForbidden): // replaces codeReadOnly, and has other causes too
+		return fmt.Errorf("%w; if the token in %s may only read, create one with \"Read & Write\"", err, envToken)
 	}
 	return err
 }
