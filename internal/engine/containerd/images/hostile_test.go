@@ -224,7 +224,7 @@ func TestHostileRegistry(t *testing.T) {
 			_, _ = io.WriteString(w,
 				`{"errors":[{"code":"TOOMANYREQUESTS","message":"You have reached your pull rate limit."}]}`)
 			return true
-		}, "", errdefs.IsUnavailable},
+		}, "cannot pull REF: .*429 Too Many Requests.*run 'shoal registry login HOST'", errdefs.IsUnavailable},
 		{"broken", func(w http.ResponseWriter, r *http.Request, _ http.Handler) bool {
 			http.Error(w, "out of fish", http.StatusInternalServerError)
 			return true

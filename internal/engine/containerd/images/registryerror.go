@@ -53,6 +53,9 @@ func pullError(name reference.Named, want *ocispec.Platform, err error) error {
 	if status, ok := errors.AsType[remoteerrors.ErrUnexpectedStatus](err); ok && isTransientStatus(status.StatusCode) {
 		_, advice, _ := strings.Cut(text, status.Error())
 		text = "the registry answered " + status.Status + advice
+		if status.StatusCode == http.StatusTooManyRequests {
+			text += "; signed-in users may get more pulls: run 'shoal registry login " + reference.Domain(name) + "'"
+		}
 	}
 
 	if regErr := registryError(err); regErr != nil {
