@@ -12,6 +12,33 @@ import (
 	"shoal.dev/shoal/internal/control/check"
 )
 
+// maxDeployPorts keeps a deploy within one entry of the Raft log, where each port takes about 510 bytes.
+const maxDeployPorts = 8000
+
+// checkPortCount refuses a deploy with too many ports on the routing mesh, unless the stack has that many already.
+func (s *submission) checkPortCount(snap *store.Snapshot) error {
+	countPorts := func(spec *swarm.ServiceSpec) int {
+		if spec.EndpointSpec == nil {
+			return 0
+		}
+		return len(spec.EndpointSpec.Ports) - len(cluster.HostPorts(spec.EndpointSpec))
+	}
+
+	var wanted, had int
+	for _, service := range s.Services {
+		wanted += countPorts(&service.Spec)
+	}
+	for _, service := range snap.StackServices(s.stack) {
+		had += countPorts(&service.Spec)
+	}
+
+	if wanted > max(had, maxDeployPorts) {
+		return invalidArgument("stack %s has %d ports on the routing mesh, and a deploy may have %d: "+
+			"use a smaller range, or network_mode: host", s.stack, wanted, maxDeployPorts)
+	}
+	return nil
+}
+
 // checkNetworkSizes refuses a deploy that asks a network for more addresses than it has, and than before. Such a deploy
 // would start some services, and wait forever for the others. after is the rehearsal.
 func (s *submission) checkNetworkSizes(before, after *store.Snapshot) error {

@@ -262,7 +262,7 @@ func (s *submission) validate(ctx context.Context, snap *store.Snapshot) error {
 			return err
 		}
 	}
-	return nil
+	return s.checkPortCount(snap)
 }
 
 // checkRestrictingLabels refuses files with a restriction that has no effect, even if the stack runs with it. Every way
