@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/manager"
 )
@@ -17,9 +18,11 @@ import (
 const (
 	// recoverTimeout bounds recovery from a lost quorum, which reads and writes all records once.
 	recoverTimeout = 2 * time.Minute
-	// successorCheckInterval is how often a leaderless manager checks whether it has been superseded. It is well
-	// above the three seconds that an election can take.
-	successorCheckInterval = 10 * time.Second
+	// successorCheckInterval is how often a leaderless manager checks whether it has been superseded or demoted. Its
+	// node is down until it finds out.
+	successorCheckInterval = 2 * time.Second
+	// electionPatience delays the first check. It is above the three seconds that an election can take.
+	electionPatience = 4 * time.Second
 )
 
 // forceNewCluster makes this the only manager of a swarm that has permanently lost its quorum. All records are kept
@@ -129,19 +132,24 @@ func soleManagerState(st state, r *swarm.InitRequest) (state, error) {
 	return st, nil
 }
 
-// watchForSuccessor turns this manager into a worker, with its tasks, if --force-new-cluster ran on another manager.
-// While it is leaderless or superseded, it keeps asking for a certificate; getting a worker's confirms the change.
+// watchForSuccessor turns this manager into a worker, with its tasks, if it was demoted while cut off, or
+// --force-new-cluster ran on another manager. While it is leaderless or superseded, it keeps asking for a certificate;
+// getting a worker's confirms the change.
 func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 	for ctx.Err() == nil {
 		successor, superseded := m.manager.Successor()
 		if !superseded && m.manager.WaitForLeader(ctx, successorCheckInterval) {
 			m.recordContact(n, nil)
 			select {
-			case <-time.After(successorCheckInterval):
+			case <-wait.Tick(successorCheckInterval):
 			case <-m.manager.Superseded():
 			case <-ctx.Done():
 			}
 
+			continue
+		}
+
+		if !superseded && m.manager.LeaderlessFor() < electionPatience {
 			continue
 		}
 
