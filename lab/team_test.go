@@ -146,4 +146,5 @@ func TestConsoleStoriesTeam(t *testing.T) {
 		"anna password remove shop\n", "root socket end anna")
 
 	t.Run("give a colleague one stack", func(t *testing.T) { tellTeamStories(tl.forSubtest(t)) })
+	t.Run("browse a volume", func(t *testing.T) { tellFileStories(tl.forSubtest(t)) })
 }

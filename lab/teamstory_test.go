@@ -20,10 +20,7 @@ func tellTeamStories(tl *testLab) {
 			"--label", "com.docker.stack.namespace="+stack, "hello:1")
 	}
 
-	// Chromium does not know the lab's authority. The clients before it have verified the certificate.
-	rules := "MAP " + consoleHost + " " + tl.forwardFromLoopback(tl.Host(2).Addr+":8443") + ", MAP * ~NOTFOUND"
-	b := browser.Start(tl.t, chromedp.Flag("host-resolver-rules", rules), chromedp.IgnoreCertErrors)
-
+	b := startTeamBrowser(tl)
 	for i, user := range storyUsers() {
 		tl.t.Run(user.String(), func(t *testing.T) {
 			tl := tl.forSubtest(t)
@@ -34,8 +31,16 @@ func tellTeamStories(tl *testLab) {
 	}
 }
 
+// startTeamBrowser returns a browser that reaches the team's console on node2.
+func startTeamBrowser(tl *testLab) *browser.Browser {
+	// Chromium does not know the lab's authority. The clients before it have verified the certificate.
+	rules := "MAP " + consoleHost + " " + tl.forwardFromLoopback(tl.Host(2).Addr+":8443") +
+		", MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
+	return browser.Start(tl.t, chromedp.Flag("host-resolver-rules", rules), chromedp.IgnoreCertErrors)
+}
+
 func (s story) shareStack(admin string) {
-	s.acceptInvitation()
+	s.acceptInvitation("blog")
 	s.Press("Settings", "Invite a person")
 	s.Fill("Name", s.name)
 	s.Fill("Roles", "operator:blog")
@@ -44,7 +49,7 @@ func (s story) shareStack(admin string) {
 	s.Inspect()
 
 	s.Load(s.Eval(`document.querySelector("dialog code").textContent`))
-	s.acceptInvitation()
+	s.acceptInvitation("blog")
 	s.SeeNo("bank")
 	s.Visit("#/service/blog_web")
 	s.Press("Restart blog_web", "Restart")
@@ -74,12 +79,12 @@ func (s story) shareStack(admin string) {
 	s.SeeIn("h1", "Sign in")
 }
 
-func (s story) acceptInvitation() {
+func (s story) acceptInvitation(stack string) {
 	s.Fill("Password", storyPassword)
 	s.Fill("Repeat the password", storyPassword)
 	s.Inspect()
 	s.Press("Save and sign in")
-	s.See("blog")
+	s.See(stack)
 }
 
 // forwardFromLoopback returns an address that leads to addr in the lab, until the test ends.

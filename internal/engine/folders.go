@@ -12,6 +12,8 @@ type Folder struct {
 	Volume string
 	// IsBare means that the containers' files are at the volume's top.
 	IsBare bool
+	// CheckpointDir, if set, has the files to read in place of the volume's.
+	CheckpointDir string
 }
 
 // FolderUpdate is what one folder needs before a container starts. Its subpaths are those within the folder.
@@ -37,6 +39,11 @@ type Folders interface {
 	PushToFolder(ctx context.Context, f Folder, d filelist.Delivery) error
 	// PullFromFolder writes the entries at the paths in q.Lists as a tar archive, without the content of folders.
 	PullFromFolder(ctx context.Context, f Folder, q filelist.Query, archive io.Writer) error
+	ListFolder(ctx context.Context, f Folder, q filelist.PageQuery) (filelist.Page, error)
+	// ReadFromFolder writes the entries at and below a path as a tar archive.
+	ReadFromFolder(ctx context.Context, f Folder, name string, archive io.Writer) error
+	// WriteToFolder saves one file. It returns Conflict unless the path holds what is expected; see folder.Folder.Save.
+	WriteToFolder(ctx context.Context, f Folder, name string, expected filelist.Content, content io.Reader) error
 	// TakeCopies brings in the files of the last container that has each copy. The next update does so again.
 	TakeCopies(ctx context.Context, f Folder, copies []filelist.Copy) error
 }

@@ -17,7 +17,7 @@ import (
 func (n *localNode) newConsole() http.Handler {
 	server := sync.OnceValue(func() http.Handler {
 		return console.New(console.Config{
-			API:     n.routeToNodes(n.localAPI()),
+			API:     n.admitFolderUses(n.routeToNodes(n.localAPI())),
 			DryRuns: n.dryRuns,
 			Observe: n.observeSwarm,
 			Client:  n.cfg.ClientPath,

@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"net/http"
-	"net/url"
 	"path"
 	"slices"
 
@@ -15,20 +14,18 @@ import (
 
 var folderRoutes = []shoalapi.Pattern{
 	shoalapi.PathFolderState, shoalapi.PathFolderUpload, shoalapi.PathFolderPush, shoalapi.PathFolderPull,
-	shoalapi.PathFolderCopies,
+	shoalapi.PathFolderCopies, shoalapi.PathFolderList, shoalapi.PathFolderRead, shoalapi.PathFolderWrite,
 }
 
-// admitFolderUses has the leader check and record each request for a lasting folder, because the folder's node may be
-// a worker, which knows no stacks.
+// admitFolderUses has the leader check and record each request for a volume's files, because their node may be a
+// worker, which knows no stacks.
 func (n *localNode) admitFolderUses(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		pattern, stack := httpapi.RouteOf(r)
 		if m := n.manager(); m != nil && slices.Contains(folderRoutes, shoalapi.Pattern(pattern)) {
-			use := url.Values{
-				"volume": {r.URL.Query().Get("volume")},
-				"node":   {cmp.Or(r.Header.Get(shoalapi.HeaderNode), m.NodeID())},
-				"action": {path.Base(pattern)},
-			}
+			use := r.URL.Query()
+			use.Set("node", cmp.Or(r.Header.Get(shoalapi.HeaderNode), m.NodeID()))
+			use.Set("action", path.Base(pattern))
 			err := console.Announce(r.Context(), n.localAPI(), shoalapi.PathFolderUse.For(stack)+"?"+use.Encode())
 			if err != nil {
 				rpc.Respond(w, nil, err)

@@ -89,6 +89,14 @@ func (n *localNode) VolumeProgress(ctx context.Context, sizes bool, ids ...strin
 	return []cluster.VolumeProgress{}
 }
 
+// FindCheckpoint implements httpapi.VolumeKeeper.
+func (n *localNode) FindCheckpoint(volumeID, id string) string {
+	if k := n.keeper(); k != nil {
+		return k.FindCheckpoint(volumeID, id)
+	}
+	return ""
+}
+
 // releaseVolumes turns the volumes of a swarm that the node has left into plain ones.
 func (n *localNode) releaseVolumes(ctx context.Context) error {
 	if n.machine.Volumes == nil {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/input"
@@ -225,6 +226,32 @@ func (p *Page) Fill(label, text string) {
 	p.reach("field", label)
 	p.await("selectAll")
 	call(p, input.InsertText, input.InsertTextParams{Text: text})
+}
+
+// ChooseFile gives the page's field for files one with this name and content.
+func (p *Page) ChooseFile(name, content string) {
+	p.t.Helper()
+	p.await("chooseFile", name, content)
+}
+
+// Download presses a button, and returns the content of the file that the browser then saves under a name.
+func (p *Page) Download(button, name string) (content []byte) {
+	p.t.Helper()
+	dir, tab := p.t.TempDir(), chromedp.FromContext(p.ctx)
+	run(p, func(ctx context.Context, _ *chromedp.Target) (cdp.Empty, error) {
+		return chromedp.CallBrowser(ctx, browser.SetDownloadBehavior, browser.SetDownloadBehaviorParams{
+			Behavior:         browser.SetDownloadBehaviorBehaviorAllow,
+			BrowserContextID: tab.BrowserContextID,
+			DownloadPath:     dir,
+		})
+	})
+
+	p.Press(button)
+	p.retry("the browser has saved "+name, func(context.Context) (err error) {
+		content, err = os.ReadFile(filepath.Join(dir, name))
+		return err
+	})
+	return content
 }
 
 // Drag moves the mouse with its button held, across the first element that matches a CSS selector. The positions are

@@ -39,6 +39,12 @@ const probe = {
   selectAll: () => document.activeElement.select(),
   painted: () => new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve))),
 
+  chooseFile(name, content) {
+    const chosen = new DataTransfer();
+    chosen.items.add(new File([content], name));
+    document.querySelector("input[type=file]").files = chosen.files;
+  },
+
   async visit(fragment) {
     const before = location.href;
     location.hash = fragment;

@@ -86,6 +86,7 @@ func allActions() map[string]action {
 
 		"back-up-volume": {roles.Administer, findVolume, backUpVolume, direct},
 		"restore-volume": {roles.Administer, findVolume, restoreVolume, direct},
+		"remove-aside":   {roles.Administer, findVolume, removeSetAside, direct},
 
 		"rollback-with-data": {roles.Deploy, findStack, rollBackWithData, planned},
 		"restore-stack":      {roles.Administer, findStack, restoreFromBackups, planned},

@@ -66,6 +66,9 @@ func New(cfg Config) *Server {
 	s.handle("GET /api/disk/{node}", s.serveDisk)
 	s.handle("GET /api/logs", s.serveLogs)
 	s.handle("GET /api/backups/{volume}", s.serveVolumeBackups)
+	s.handle("GET /api/files/{volume}", s.serveFileListing)
+	s.handle("GET /api/files/{volume}/content", s.serveDownload)
+	s.mux.Handle("PUT /api/files/{volume}/content", httpapi.LimitUploadTime(handler(s.serveUpload)))
 	s.handle("GET /api/shell", s.serveShell)
 	s.handle("POST /api/actions/{action}/preview", s.servePreview)
 	s.handle("POST /api/actions/{action}", s.serveAction)
@@ -75,14 +78,16 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// handle adds a route. serve must return nil once its response has begun.
-func (s *Server) handle(pattern string, serve func(http.ResponseWriter, *http.Request) error) {
-	s.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-		if err := serve(w, r); err != nil {
-			writeError(w, err)
-		}
-	})
+// handler serves a route. It must return nil once its response has begun.
+type handler func(http.ResponseWriter, *http.Request) error
+
+func (serve handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if err := serve(w, r); err != nil {
+		writeError(w, err)
+	}
 }
+
+func (s *Server) handle(pattern string, serve handler) { s.mux.Handle(pattern, serve) }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !strings.HasPrefix(r.URL.Path, "/api/") {

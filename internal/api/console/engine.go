@@ -34,17 +34,21 @@ func (c engineClient) do(ctx context.Context, method, path string, in, out any) 
 	return json.NewDecoder(body).Decode(out)
 }
 
-// open returns the body of a successful response. After an upgrade it can be written to.
+// open returns the body of a successful response. After an upgrade it can be written to. An [io.Reader] is sent as it
+// is, and any other input as JSON.
 func (c engineClient) open(ctx context.Context, method, path string, in any, h http.Header) (io.ReadCloser, error) {
-	var body bytes.Buffer
-	if in != nil {
-		h.Set("Content-Type", "application/json")
-		if err := json.NewEncoder(&body).Encode(in); err != nil {
+	body, isRaw := in.(io.Reader)
+	if in != nil && !isRaw {
+		encoded, err := json.Marshal(in)
+		if err != nil {
 			return nil, err
 		}
+
+		h.Set("Content-Type", "application/json")
+		body = bytes.NewReader(encoded)
 	}
 
-	req, err := http.NewRequestWithContext(ctx, method, "http://shoald"+path, &body)
+	req, err := http.NewRequestWithContext(ctx, method, "http://shoald"+path, body)
 	if err != nil {
 		return nil, err
 	}

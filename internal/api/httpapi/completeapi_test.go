@@ -175,6 +175,8 @@ func (mockNode) CheckTeam(context.Context) (*cluster.Team, error) {
 	return newSample[*cluster.Team](), nil
 }
 
+func (mockNode) FindCheckpoint(string, string) string { return "" }
+
 func (mockNode) VolumeProgress(context.Context, bool, ...string) []cluster.VolumeProgress {
 	return newSample[[]cluster.VolumeProgress]()
 }

@@ -1,10 +1,16 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
+	"encoding/hex"
+	"fmt"
 	"net/http"
+	"strconv"
+	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -18,8 +24,8 @@ const folderTimeout = time.Hour
 
 // StackFolders has the leader's part in a stack's lasting folders. Errors are as for [Control].
 type StackFolders interface {
-	// AllowFolderUse checks that the caller may use a folder on a node, and records a pull or a push.
-	AllowFolderUse(ctx context.Context, stack, name, nodeID, action string) error
+	// AllowFolderUse checks that the caller may use a volume's files on a node, and records a transfer.
+	AllowFolderUse(ctx context.Context, stack string, use shoalapi.FolderUse) error
 	PlaceFolder(ctx context.Context, stack string, p shoalapi.FolderPlacement) (*shoalapi.Builder, error)
 	IgnoreFiles(ctx context.Context, stack string, r shoalapi.IgnoredFiles) error
 }
@@ -28,6 +34,9 @@ func (a *api) folderRoutes() []route {
 	onNode := requireBackend(a.Folders != nil, "lasting folders")
 	onLeader := requireBackend(a.Stacks != nil, "stacks")
 	name := textParam("volume", "The folder's volume").required()
+	bare := boolParam("bare", "Shows the volume from its top, as for a named volume")
+	checkpoint := textParam("checkpoint", "The IDs of the volume and of a checkpoint to read, with a slash between them")
+	file := textParam("path", "The path in the volume")
 	return []route{
 		post(shoalapi.PathFolderState, onNode(a.inspectFolder)).onThisNode().readOnly().withTimeout(folderTimeout).
 			describe("inspectFolder", "Returns what a node has of the files in a `./` mount").query(name).internal(),
@@ -40,10 +49,21 @@ func (a *api) folderRoutes() []route {
 		post(shoalapi.PathFolderCopies, onNode(a.takeCopies)).onThisNode().withTimeout(folderTimeout).
 			describe("takeCopies", "Brings tasks' writable copies into a `./` mount's volume").query(name).internal(),
 
+		post(shoalapi.PathFolderList, onNode(a.listFolder)).onThisNode().readOnly().
+			describe("listFolder", "Describes a path in a volume, with a page of a folder's content").
+			query(name, bare, checkpoint, file, textParam("filter", "A part of the names"),
+				intParam("offset", "The number of entries to skip")).internal(),
+		post(shoalapi.PathFolderRead, onNode(a.readFromFolder)).onThisNode().readOnly().noTimeout().
+			describe("readFiles", "Returns a path in a volume as a tar archive").
+			query(name, bare, checkpoint, file).internal(),
+		post(shoalapi.PathFolderWrite, onNode(a.writeToFolder)).onThisNode().upload().
+			describe("writeFile", "Saves a file in a volume").
+			query(name, bare, file, textParam("replaces", "The hash of the file to replace, or `any`")).internal(),
+
 		post(shoalapi.PathFolderUse, onLeader(a.allowFolderUse)).onLeader().
-			describe("authorizeFolderUse", "Authorizes and audits a request about a `./` mount").
-			query(name, textParam("node", "The node's ID"), textParam("action", "The last part of the request's path")).
-			internal(),
+			describe("authorizeFolderUse", "Authorizes and audits a request about a volume's files").
+			query(name, checkpoint, file, textParam("node", "The node's ID"),
+				textParam("action", "The last part of the request's path")).internal(),
 		post(shoalapi.PathFolderNode, onLeader(a.placeFolder)).onLeader().readOnly().
 			describe("placeFolder", "Chooses the node for a new `./` mount's volume").internal(),
 		post(shoalapi.PathIgnoredFiles, onLeader(a.ignoreFiles)).onLeader().previewable().
@@ -135,9 +155,77 @@ func (a *api) takeCopies(c *call) error {
 	return a.Folders.TakeCopies(c.Context(), c.folder(), copies)
 }
 
+// findBrowsed returns the volume or the checkpoint that a request of the console is about.
+func (a *api) findBrowsed(c *call) (engine.Folder, error) {
+	f := c.folder()
+	f.IsBare = f.IsBare || c.queryBool("bare")
+	if c.query.Get("checkpoint") == "" {
+		return f, nil
+	}
+
+	volumeID, id, _ := strings.Cut(c.query.Get("checkpoint"), "/")
+	if a.Keeper != nil {
+		f.CheckpointDir = a.Keeper.FindCheckpoint(volumeID, id)
+	}
+	if f.CheckpointDir == "" {
+		return f, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("volume %s has no checkpoint %q on this node", f.Volume, id))
+	}
+	return f, nil
+}
+
+func (a *api) listFolder(c *call) error {
+	f, err := a.findBrowsed(c)
+	if err != nil {
+		return err
+	}
+
+	q := filelist.PageQuery{Path: c.query.Get("path"), Filter: c.query.Get("filter")}
+	q.Offset, err = strconv.Atoi(cmp.Or(c.query.Get("offset"), "0"))
+	if err != nil {
+		return invalidArgument("invalid offset %q: use a number", c.query.Get("offset"))
+	}
+
+	page, err := a.Folders.ListFolder(c.Context(), f, q)
+	if err != nil {
+		return err
+	}
+	return c.writeFileList(page)
+}
+
+func (a *api) readFromFolder(c *call) error {
+	f, err := a.findBrowsed(c)
+	if err != nil {
+		return err
+	}
+
+	c.w.Header().Set("Content-Type", mediaTypeTar)
+	return a.Folders.ReadFromFolder(c.Context(), f, c.query.Get("path"), c.w)
+}
+
+func (a *api) writeToFolder(c *call) error {
+	f := c.folder()
+	f.IsBare = f.IsBare || c.queryBool("bare")
+
+	expected := filelist.Absent
+	switch replaces := c.query.Get("replaces"); replaces {
+	case "":
+	case "any":
+		expected = filelist.Other
+	default:
+		sum, _ := hex.DecodeString(replaces) // no file has an invalid one
+		expected = filelist.File(sum)
+	}
+	return a.Folders.WriteToFolder(c.Context(), f, c.query.Get("path"), expected, c.Body)
+}
+
 func (a *api) allowFolderUse(c *call) error {
-	q := c.query
-	return a.Stacks.AllowFolderUse(c.Context(), c.pathParam, q.Get("volume"), q.Get("node"), q.Get("action"))
+	return a.Stacks.AllowFolderUse(c.Context(), c.pathParam, shoalapi.FolderUse{
+		Action:     c.query.Get("action"),
+		NodeID:     c.query.Get("node"),
+		Volume:     c.query.Get("volume"),
+		Checkpoint: c.query.Get("checkpoint"),
+		Path:       c.query.Get("path"),
+	})
 }
 
 func (a *api) placeFolder(c *call) error {

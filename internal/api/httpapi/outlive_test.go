@@ -30,7 +30,7 @@ func TestOperationsEndWithoutTheirClient(t *testing.T) {
 		"POST /containers/{name*}/wait", "POST /auth", "POST /images/{name*}/push",
 		"POST /images/create", "POST /images/load", "POST /build", "PUT /containers/{name*}/archive",
 		"POST /shoal/v1/build", "POST /shoal/v1/files", "POST /shoal/v1/doctor",
-		"POST /shoal/v1/stacks/{id}/folder/upload",
+		"POST /shoal/v1/stacks/{id}/folder/upload", "POST /shoal/v1/stacks/{id}/folder/write",
 		"POST /shoal/v1/swarm/restore/plan", "POST /shoal/v1/swarm/restore/begin",
 	}
 

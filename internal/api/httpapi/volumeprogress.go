@@ -13,6 +13,8 @@ type VolumeKeeper interface {
 	// VolumeProgress returns the progress of moves to this node and, with sizes, measures the volumes at home here.
 	// Given IDs, it leaves out all other volumes.
 	VolumeProgress(ctx context.Context, sizes bool, ids ...string) []cluster.VolumeProgress
+	// FindCheckpoint returns the directory with the files of a checkpoint, or "".
+	FindCheckpoint(volumeID, id string) string
 }
 
 func (a *api) keeperRoutes() []route {

@@ -15,9 +15,29 @@ const (
 	PathFolderCopies Pattern = Prefix + "/stacks/{id}/folder/copies"
 )
 
+// These routes serve the console, which browses any volume of a stack through them. They take a POST, and the
+// parameters "volume", "bare", "checkpoint" and "path".
 const (
-	// PathFolderUse is where a manager has the leader check a request to one of those routes. Its parameters are
-	// "volume", "node" and "action", the last part of that route.
+	// PathFolderList returns a Page.
+	PathFolderList Pattern = Prefix + "/stacks/{id}/folder/list"
+	// PathFolderRead returns a tar archive.
+	PathFolderRead Pattern = Prefix + "/stacks/{id}/folder/read"
+	// PathFolderWrite takes the content of a file.
+	PathFolderWrite Pattern = Prefix + "/stacks/{id}/folder/write"
+
+	// NoStack is the stack in these routes for a volume that no single stack owns.
+	NoStack = "-"
+)
+
+// FolderUse describes a request to one of the routes above.
+type FolderUse struct {
+	// Action is the last part of the route, or "remove" before the console removes set-aside data.
+	Action, NodeID           string
+	Volume, Checkpoint, Path string
+}
+
+const (
+	// PathFolderUse is where a manager has the leader check a [FolderUse], which is in the parameters.
 	PathFolderUse Pattern = Prefix + "/stacks/{id}/folder/use"
 	// PathFolderNode takes the POST of a [FolderPlacement], and returns a [Builder]: the node for a new folder.
 	PathFolderNode Pattern = Prefix + "/stacks/{id}/folder/node"

@@ -29,17 +29,29 @@ import (
 // maxProjectSize bounds the bytes of a [cluster.Project], which every move of a rollout writes.
 const maxProjectSize = 64 << 10
 
-// AllowFolderUse checks that the person in ctx may read or change a stack's lasting folder on a node. It records a pull
-// and a push.
-func (c *Controller) AllowFolderUse(ctx context.Context, stack, name, nodeID, action string) error {
+// AllowFolderUse checks that the person in ctx may read or change the files in a stack's volume on a node. It records
+// each use that transfers or removes them.
+func (c *Controller) AllowFolderUse(ctx context.Context, stack string, use shoalapi.FolderUse) error {
+	if stack == shoalapi.NoStack {
+		stack = ""
+	}
+
 	who, hasPerson := roles.PersonFrom(ctx)
 	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
 		return err
 	}
 
+	// Set-aside data is NAME@EPOCH, and takes the same rights as its volume.
+	name, _, isAside := strings.Cut(use.Volume, "@")
+	action, nodeID := use.Action, use.NodeID
+	isBrowsing := slices.Contains([]string{"list", "read", "write", "remove"}, action)
+
 	return c.control.Write(ctx, func(tx *store.Tx) error {
-		if !cluster.IsNamedLikeFolder(stack, name) {
+		switch {
+		case !isBrowsing && !cluster.IsNamedLikeFolder(stack, name):
 			return refusal("volume %q holds no ./ mount of stack %s", name, stack)
+		case isAside && (!isBrowsing || action == "write"):
+			return refusal("the set-aside data %s is read-only", use.Volume)
 		}
 		if hasPerson {
 			if err := who.CheckFolder(tx.Snapshot, stack, name); err != nil {
@@ -59,16 +71,28 @@ func (c *Controller) AllowFolderUse(ctx context.Context, stack, name, nodeID, ac
 			return refusal("node %s cannot take a folder of stack %s", nodeID, stack)
 		}
 
-		if hasPerson && (action == "pull" || action == "push") {
+		if hasPerson && slices.Contains([]string{"pull", "push", "read", "write", "remove"}, action) {
 			audit.Write(tx, who, cluster.Audit{
 				Action: action,
 				Object: cluster.KindVolume,
-				Name:   name,
+				Name:   use.Volume,
 				Stack:  stack,
+				Detail: describeFolderUse(use),
 			})
 		}
 		return nil
 	})
+}
+
+// describeFolderUse returns the detail of an audit entry. A pull and a push have their paths in their bodies.
+func describeFolderUse(use shoalapi.FolderUse) string {
+	switch {
+	case use.Action != "read" && use.Action != "write":
+		return ""
+	case use.Action == "read" && use.Checkpoint != "":
+		return fmt.Sprintf("%q in a checkpoint", use.Path)
+	}
+	return fmt.Sprintf("%q", use.Path)
 }
 
 // suitsStack reports whether a node is up, and meets these constraints and those of the stack's policy.

@@ -22,8 +22,15 @@ func TestAnOperatorReachesOnlyTheFoldersOfTheirStack(t *testing.T) {
 		{"shop", "shop_db", "push", "holds no ./ mount of stack shop"},
 		{"shop", "shop_files-taken", "pull", "need an admin"},
 		{"shop", "shop_files-new", "upload", "cannot take a folder"},
+		{"shop", "shop_db", "write", "<nil>"},
+		{"shop", "shop_db@1", "read", "<nil>"},
+		{"shop", "shop_db@1", "write", "read-only"},
+		{"shop", "shop_files-data@1", "push", "read-only"},
+		{"shop", "shop_files-taken@1", "read", "need an admin"},
+		{"shop", "bank_db", "list", "need an admin"},
+		{shoalapi.NoStack, "shop_db", "list", "may not"},
 	} {
-		err := w.AllowFolderUse(w.vera, c.stack, c.volume, "unknown", c.action)
+		err := w.AllowFolderUse(w.vera, c.stack, shoalapi.FolderUse{Volume: c.volume, NodeID: "unknown", Action: c.action})
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s of %s: got %v, want %q", c.action, c.volume, err, c.want)
 		}
@@ -40,7 +47,7 @@ func TestTheFolderOfAnAdminOnlyServiceNeedsAnAdmin(t *testing.T) {
 	w.put(store.Create(stack))
 
 	ignored := shoalapi.IgnoredFiles{Paths: []string{"conf/up.sh"}}
-	w.want(w.AllowFolderUse(w.anna, "shop", "shop_files-conf", "node", "push"), "need an admin")
+	w.want(w.AllowFolderUse(w.anna, "shop", shoalapi.FolderUse{Volume: "shop_files-conf", Action: "push"}), "need an admin")
 	w.want(w.IgnoreFiles(w.anna, "shop", ignored), "need an admin")
 	w.want(w.IgnoreFiles(w.root, "shop", ignored), "")
 }

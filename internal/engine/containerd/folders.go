@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 
@@ -115,6 +116,15 @@ func (e *Engine) editFolder(ref engine.Folder, edit func(*folder.Folder) error) 
 
 // readFolder calls read with a folder. It holds up neither a container's start nor a move, however long it takes.
 func (e *Engine) readFolder(ref engine.Folder, read func(*folder.Folder) error) error {
+	if ref.CheckpointDir != "" {
+		return useFolder(ref, ref.CheckpointDir, read)
+	}
+
+	// Edit would count as a use of set-aside data, which then never expires.
+	if v, err := e.volumes.Describe(ref.Volume); err == nil && v.Aside() {
+		return useFolder(ref, v.Dir, read)
+	}
+
 	var dir string
 	if err := e.volumes.Edit(ref.Volume, func(found string) error { dir = found; return nil }); err != nil {
 		return err
@@ -132,6 +142,10 @@ func useFolder(ref engine.Folder, dir string, use func(*folder.Folder) error) er
 	switch {
 	case errors.Is(err, folder.ErrInvalid), errors.Is(err, folder.ErrConflict), errors.Is(err, folder.ErrInUse):
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: %s", ref.Volume, err)
+	case errors.Is(err, folder.ErrChanged):
+		return ledger.Errorf(errdefs.ErrConflict, "volume %s: %s", ref.Volume, err)
+	case errors.Is(err, folder.ErrMissing):
+		return ledger.Errorf(errdefs.ErrNotFound, "volume %s: %s", ref.Volume, err)
 	case err != nil:
 		return fmt.Errorf("volume %s: %w", ref.Volume, err)
 	}
@@ -160,6 +174,36 @@ func (e *Engine) PushToFolder(ctx context.Context, ref engine.Folder, d filelist
 // PullFromFolder implements engine.Folders.
 func (e *Engine) PullFromFolder(ctx context.Context, ref engine.Folder, q filelist.Query, archive io.Writer) error {
 	return e.readFolder(ref, func(f *folder.Folder) error { return f.Send(ctx, archive, q.Lists, q.IsOfSetAside) })
+}
+
+// ListFolder implements engine.Folders.
+func (e *Engine) ListFolder(ctx context.Context, ref engine.Folder, q filelist.PageQuery) (p filelist.Page, err error) {
+	err = e.readFolder(ref, func(f *folder.Folder) error {
+		p, err = f.List(ctx, q)
+		return err
+	})
+	return p, err
+}
+
+// ReadFromFolder implements engine.Folders.
+func (e *Engine) ReadFromFolder(ctx context.Context, ref engine.Folder, name string, archive io.Writer) error {
+	top := path.Base(path.Join(ref.Volume, name))
+	return e.readFolder(ref, func(f *folder.Folder) error { return f.SendTree(ctx, archive, name, top) })
+}
+
+// WriteToFolder implements engine.Folders. The volume is locked only once the content has arrived.
+func (e *Engine) WriteToFolder(
+	ctx context.Context, ref engine.Folder, name string, expected filelist.Content, content io.Reader,
+) error {
+	var entry filelist.Entry
+	err := e.readFolder(ref, func(f *folder.Folder) (err error) {
+		entry, err = f.ReceiveFile(name, content)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return e.editFolder(ref, func(f *folder.Folder) error { return f.Save(ctx, entry, expected) })
 }
 
 // TakeCopies implements engine.Folders.

@@ -41,6 +41,21 @@ func (*Engine) PullFromFolder(context.Context, engine.Folder, filelist.Query, io
 	return errNoFiles
 }
 
+// ListFolder implements engine.Folders.
+func (*Engine) ListFolder(context.Context, engine.Folder, filelist.PageQuery) (filelist.Page, error) {
+	return filelist.Page{}, errNoFiles
+}
+
+// ReadFromFolder implements engine.Folders.
+func (*Engine) ReadFromFolder(context.Context, engine.Folder, string, io.Writer) error {
+	return errNoFiles
+}
+
+// WriteToFolder implements engine.Folders.
+func (*Engine) WriteToFolder(context.Context, engine.Folder, string, filelist.Content, io.Reader) error {
+	return errNoFiles
+}
+
 // TakeCopies implements engine.Folders.
 func (*Engine) TakeCopies(context.Context, engine.Folder, []filelist.Copy) error { return nil }
 

@@ -10,6 +10,8 @@
 // A bare volume has the containers' files at its top, and the other names begin with ".shoal-". Each is created only
 // when it is needed, so the volume of a database stays empty until that starts.
 //
+// The console browses any volume through this package. A named volume counts as a bare one.
+//
 // Containers may run meanwhile, and are not trusted: no link leads an access out of the volume.
 package folder
 
@@ -183,7 +185,7 @@ func walk(ctx context.Context, root *os.Root, at string, visit func(string, fs.F
 		}
 	}
 
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.SkipDir) {
 		return nil
 	}
 	return err
@@ -210,5 +212,9 @@ func openRegular(root *os.Root, at string, flag int) (*os.File, error) {
 	if info, err := handle.Stat(); err != nil || !info.Mode().IsRegular() {
 		return nil, cmp.Or(err, fmt.Errorf("%s is not a regular file", at))
 	}
+	return reopen(handle, flag)
+}
+
+func reopen(handle *os.File, flag int) (*os.File, error) {
 	return os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", handle.Fd()), flag, 0)
 }

@@ -39,6 +39,8 @@ const (
 	// Other differs from all that a delivery can have. It stands for a socket, a pipe or a device, and for a file
 	// that nobody has hashed.
 	Other Content = "?"
+	// Special tells a socket, a pipe or a device from such a file, in a [Page].
+	Special Content = "s"
 )
 
 // File returns the content of a file with this SHA-256.

@@ -24,6 +24,26 @@ type State struct {
 	Free int64
 }
 
+const (
+	// PageSize limits [Page.Children].
+	PageSize = 100
+	// MaxEditedSize is the size of the largest file that has a hash in a [Page], and so can be edited, in bytes.
+	MaxEditedSize = 1 << 20
+)
+
+// PageQuery asks for a [Page]. Filter selects the names that contain it, in any case, and Offset skips some of those.
+type PageQuery struct {
+	Path, Filter string
+	Offset       int
+}
+
+// Page describes a path and, for a folder, some of the Total entries in it.
+type Page struct {
+	Entry    Entry
+	Children []Entry `cbor:",omitempty"`
+	Total    int
+}
+
 // Copy is a writable copy of version 0.7.0: an image that each task of a service has mounted with a layer of its own.
 type Copy struct {
 	Service string // its full name

@@ -138,6 +138,20 @@ func (s *volumeState) readCheckpoint(id string) *treecopy.Version {
 	return treecopy.ReadVersion(s.checkpointState(id).copyDir())
 }
 
+// FindCheckpoint returns the directory with the files of a complete checkpoint, or "". They must not be changed, since
+// checkpoints share files.
+func (k *Keeper) FindCheckpoint(volumeID, id string) string {
+	k.mu.Lock()
+	state, record := k.volumes[volumeID], k.records[volumeID]
+	k.mu.Unlock()
+
+	isListed := slices.ContainsFunc(record.Checkpoints, func(c cluster.Checkpoint) bool { return c.ID == id })
+	if state == nil || !isListed || state.readCheckpoint(id) == nil {
+		return ""
+	}
+	return treecopy.TreeDir(state.checkpointState(id).copyDir())
+}
+
 // checkpointSource returns the source that reads a complete checkpoint.
 func (s *volumeState) checkpointSource(id, indexDir string) treecopy.Source {
 	return treecopy.Source{

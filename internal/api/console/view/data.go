@@ -43,10 +43,10 @@ func (r Reader) Volumes() *wire.Volumes {
 	for _, status := range view.Volumes(r.Records, homes.List(r.Records, r.Now)) {
 		v, _ := store.Get[*cluster.Volume](r.Records, status.ID)
 		_, stack := v.Subject()
-		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack}
+		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack, CanBrowse: r.Person.May(roles.Deploy, stack)}
 	}
 
-	out.Can = r.Allowed("", "back-up-volume", "restore-volume")
+	out.Can = r.Allowed("", "back-up-volume", "restore-volume", "remove-aside")
 	if view.IsWhole() {
 		for place := range store.List[*cluster.BackupPlace](r.Records) {
 			out.Places = append(out.Places, place.Spec.Name)

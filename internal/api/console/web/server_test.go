@@ -71,6 +71,10 @@ func serve(t *testing.T, initial state) *fakeServer {
 	})
 	mux.HandleFunc("/api/metrics", s.serveMetrics)
 	mux.HandleFunc("/api/disk/{node}", serveDisk)
+	mux.HandleFunc("/api/files/{volume}", serveFileListing)
+	mux.HandleFunc("/api/files/{volume}/content", func(w http.ResponseWriter, _ *http.Request) {
+		send(w, "<b>a text</b>")
+	})
 	mux.HandleFunc("/api/logs", s.serveLogs)
 	mux.HandleFunc("/api/actions/{name}", s.serveAction)
 	mux.HandleFunc("/api/actions/{name}/preview", func(w http.ResponseWriter, _ *http.Request) {

@@ -43,7 +43,45 @@ type VolumeBackups struct{ Backups []cluster.Backup }
 // VolumeRow describes a volume that the swarm keeps track of.
 type VolumeRow struct {
 	cluster.VolumeStatus
-	Stack string // empty unless one stack alone owns it
+	Stack     string // empty unless one stack alone owns it
+	CanBrowse bool   `json:",omitempty"`
+}
+
+// FileListing describes a path in one version of a volume.
+type FileListing struct {
+	Volume, Stack string
+	Versions      []VolumeVersion
+	// Trail names the folders above the path, and the path itself. It is empty at the volume's top.
+	Trail []FileRow `json:",omitempty"`
+	// File is what the path holds, unless there is an Error.
+	File  *FileRow `json:",omitempty"`
+	Error *Error   `json:",omitempty"`
+	// Children has up to PageSize of the Total entries in a folder that match the filter, from Offset on.
+	Children                []FileRow `json:",omitempty"`
+	Offset, Total, PageSize int
+}
+
+// VolumeVersion is the live volume, a checkpoint or set-aside data.
+type VolumeVersion struct {
+	// ID is empty for the live volume. That of set-aside data is its name.
+	ID   string
+	Node string
+	// At dates a checkpoint, and Before is the revision whose deploy took it.
+	At     time.Time `json:",omitzero"`
+	Before int       `json:",omitempty"`
+}
+
+// FileRow describes an entry of a volume.
+type FileRow struct {
+	// Name and Target, that of a link, are for display. Path is percent-encoded, since a name need not be UTF-8.
+	Name, Path  string
+	Target      string `json:",omitempty"`
+	Kind        string // "file", "folder", "link" or "special"
+	Size        int64
+	Mode, Owner string
+	Time        time.Time
+	// Hash identifies the content of a file that is small enough to edit. Children have none.
+	Hash string `json:",omitempty"`
 }
 
 // Progress is the view "progress/moves" or "progress/sizes": what nodes tell of volumes only on request. It lacks the

@@ -8,6 +8,9 @@
 //	GET  /api/logs                    as shoalapi.PathLogs
 //	GET  /api/disk/NODE               a shoalapi.DiskReport, for admins
 //	GET  /api/backups/VOLUME          [VolumeBackups], for admins
+//	GET  /api/files/VOLUME            ?version=&path=&filter=&offset=; a [FileListing], for operators
+//	GET  /api/files/VOLUME/content    ?version=&path=; a file, or a folder as a tar archive
+//	PUT  /api/files/VOLUME/content    ?path=&replaces=; that is empty for a new file, a [FileRow]'s Hash, or "any"
 //	POST /api/actions/A/preview       [Input]; returns [Preview]
 //	POST /api/actions/A               [Input]; returns [Outcome]
 //	GET  /api/shell?task=&cols=&rows= a WebSocket; see [ShellMessage]
@@ -55,7 +58,8 @@ type Input struct {
 	// stack (deploy, remove-variables, end-restriction, and the actions that end in "-stack"), a node (drain, activate,
 	// label), a secret or config (rotate-secret, remove-secret, rotate-config), a silence (unsilence), a rule
 	// (remove-rule), a receiver (test-receiver, remove-receiver), an account (invite, reset, grant, logout,
-	// reset-factor, remove-account), a token (remove-token) or a volume (back-up-volume, restore-volume).
+	// reset-factor, remove-account), a token (remove-token) or a volume (back-up-volume, restore-volume,
+	// remove-aside).
 	Target string
 	// Basis is that of the preview that the user confirmed. The actions on alerts and accounts need none. For
 	// promote it is the StartedAt of the [Trial] that the user saw.
@@ -67,6 +71,7 @@ type Input struct {
 	Data     string            `json:",omitempty"` // rotate-secret, rotate-config
 	Roles    string            `json:",omitempty"` // invite, grant
 	Backup   string            `json:",omitempty"` // restore-volume: the ID of a backup
+	Version  string            `json:",omitempty"` // remove-aside: the ID of a [VolumeVersion]
 	// SafePolicy is false if the admin declines the safe policy for a new stack (invite, grant, create-from-git).
 	SafePolicy *bool `json:",omitempty"`
 	// Revision is the one to return to (rollback-stack), or Source.Latest when the editor opened (deploy).

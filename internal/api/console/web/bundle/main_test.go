@@ -69,6 +69,7 @@ func TestSizeBudgets(t *testing.T) {
 		"first screen": 30_000,
 		"deferred":     40_000,
 		"alerts":       5000,
+		"files":        5000,
 		"terminal":     95_000,
 		"licenses.txt": 2000,
 	}

@@ -25,7 +25,7 @@ var messages = []any{
 	wire.Overview{}, wire.Service{}, wire.Task{}, wire.Node{}, wire.Join{}, wire.Stack{}, wire.Source{},
 	wire.Activity{}, wire.Alerts{}, wire.Volumes{}, wire.Progress{}, wire.Images{}, wire.Sites{}, wire.Locks{},
 	wire.RevisionChanges{}, wire.VolumeBackups{}, shoalapi.Variables{}, shoalapi.DeployKey{}, shoalapi.FollowLog{},
-	shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
+	wire.FileListing{}, shoalapi.Requests{}, shoalapi.RequestFigures{}, cluster.CanaryProgress{},
 	wire.SignInResponse{}, wire.SiteEntry{}, wire.SecondFactorStatus{},
 	wire.SignInOptions{}, wire.SignInForm{}, wire.People{}, shoalapi.BackupStatus{},
 	cluster.Explanation{}, usage.Result{}, logquery.Line{}, logquery.Summary{}, shoalapi.DiskReport{},

@@ -34,7 +34,7 @@ export function asFailure(error: unknown): Failure {
 
 async function request(path: string, init: RequestInit): Promise<Response> {
   const headers = new Headers();
-  if (init.body) headers.set("Content-Type", "application/json");
+  if (typeof init.body === "string") headers.set("Content-Type", "application/json");
   if (token.value) headers.set("Authorization", "Bearer " + token.value);
 
   const response = await fetch("api/" + path, { ...init, headers, cache: "no-store" });
@@ -64,6 +64,11 @@ export async function post<T>(path: string, body: object = {}, cancel?: AbortSig
   const response = await request(path, { method: "POST", body: JSON.stringify(body), signal });
   return JSON.parse((await response.text()) || "{}");
 }
+
+/** Transfers of files have no timeout. The server ends one that stalls. */
+export const getBlob = async (path: string) => (await request(path, {})).blob();
+export const putBlob = async <T>(path: string, body: Blob): Promise<T> =>
+  (await request(path, { method: "PUT", body })).json();
 
 /** Yields the objects of a response that has one a line, in the batches in which they arrive. */
 export async function* readLines<T>(path: string, signal: AbortSignal): AsyncGenerator<T[]> {

@@ -29,12 +29,18 @@ function AlertsPage() {
   return <Loaded from={module}>{({ AlertsPage }) => <AlertsPage />}</Loaded>;
 }
 
+function FilesPage({ name }: { name: string }) {
+  const module = useLoaded(() => import("./pages/files").catch(() => Promise.reject(explainLoadError())));
+  return <Loaded from={module}>{({ FilesPage }) => <FilesPage name={name} />}</Loaded>;
+}
+
 const pages: Record<string, ComponentType<{ name: string }>> = {
   activity: ActivityPage,
   alerts: AlertsPage,
   connect: ConnectPage,
   disk: DiskPage,
   edit: EditPage,
+  files: FilesPage,
   images: ImagesPage,
   logs: LogsPage,
   node: NodePage,

@@ -10,7 +10,7 @@ export const sections = [
   { page: "", title: "Overview", key: "o" },
   { page: "stacks", title: "Stacks", key: "s", below: ["stack", "edit", "connect", "service", "task"] },
   { page: "sites", title: "Sites", key: "t" },
-  { page: "volumes", title: "Volumes", key: "v" },
+  { page: "volumes", title: "Volumes", key: "v", below: ["files"] },
   { page: "images", title: "Images", key: "i" },
   { page: "nodes", title: "Nodes", key: "n", below: ["node", "disk"] },
   { page: "logs", title: "Logs", key: "l" },

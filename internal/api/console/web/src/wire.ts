@@ -348,6 +348,31 @@ export interface File {
   Text: string;
 }
 
+export interface FileListing {
+  Volume: string;
+  Stack: string;
+  Versions?: VolumeVersion[] | null;
+  Trail?: FileRow[];
+  File?: FileRow;
+  Error?: Error;
+  Children?: FileRow[];
+  Offset: number;
+  Total: number;
+  PageSize: number;
+}
+
+export interface FileRow {
+  Name: string;
+  Path: string;
+  Target?: string;
+  Kind: string;
+  Size: number;
+  Mode: string;
+  Owner: string;
+  Time: string;
+  Hash?: string;
+}
+
 export interface Finding {
   Kind: string;
   Message: string;
@@ -449,6 +474,7 @@ export interface Input {
   Data?: string;
   Roles?: string;
   Backup?: string;
+  Version?: string;
   SafePolicy?: boolean;
   Revision?: number;
   Files?: File[];
@@ -1313,6 +1339,7 @@ export interface VolumeRow {
   BackupNote?: string;
   EarlierPasswords?: EarlierPassword[];
   Stack: string;
+  CanBrowse?: boolean;
 }
 
 export interface VolumeSettings {
@@ -1322,6 +1349,13 @@ export interface VolumeSettings {
   RecoverAfter?: number;
   Checkpoint?: number;
   Backup?: BackupSettings;
+}
+
+export interface VolumeVersion {
+  ID: string;
+  Node: string;
+  At?: string;
+  Before?: number;
 }
 
 export interface Volumes {

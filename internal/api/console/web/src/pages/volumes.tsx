@@ -4,11 +4,27 @@ import type { Loadable } from "../api";
 import { bytes, count, duration, integer, matches, type Maybe, sortedByName, sum } from "../format";
 import { now, usePolledView, useStatus, useView } from "../live";
 import { BackupButtons } from "../parts/backups";
-import { Ago, Badge, type Children, Empty, Filter, Loaded, Meter, Page, Remark, Section } from "../parts/basics";
+import {
+  Ago,
+  Badge,
+  type Children,
+  Empty,
+  Filter,
+  Loaded,
+  Meter,
+  Notice,
+  Page,
+  Remark,
+  Section,
+} from "../parts/basics";
+import { DialogButton } from "../parts/dialog";
+import { FormDialog } from "../parts/form";
+import { perform } from "../parts/perform";
 import { ServiceLinks } from "../parts/services";
 import { type Column, Table, unsorted } from "../parts/table";
-import { useParams } from "../router";
+import { link, useParams } from "../router";
 import type {
+  AsideStatus,
   BackupOutcome,
   BackupPart,
   BackupStatus,
@@ -69,8 +85,40 @@ function Backup({ volume, can }: { volume: Row; can: Maybe<string[]> }) {
   );
 }
 
+const linkFiles = (v: VolumeRow, text: string, version?: string) =>
+  v.CanBrowse ? <a href={link("files", v.ID, { version })}>{text}</a> : text;
+
+function SetAside({ volume, aside, can }: { volume: VolumeRow; aside: AsideStatus; can: Maybe<string[]> }) {
+  const { Name, Node, Size, Diverged } = aside;
+  return (
+    <Remark tone="idle">
+      <div class="controls">
+        <span>
+          {Node} keeps the set-aside data {linkFiles(volume, Name, Name)}
+          {Size ? ` (${bytes(Size)})` : ""}.
+        </span>
+        {can?.includes("remove-aside") && (
+          <DialogButton text="Remove" label={"Remove " + Name}>
+            <FormDialog
+              title={"Remove " + Name}
+              verb="Remove"
+              danger
+              onSubmit={() => perform("remove-aside", { Target: volume.ID, Version: Name })}
+            >
+              <Notice tone="warning">
+                This deletes the data on {Node} for good, and no restore can return to it.
+                {Diverged && ` It may hold writes that ${volume.Name} lacks.`}
+              </Notice>
+            </FormDialog>
+          </DialogButton>
+        )}
+      </div>
+    </Remark>
+  );
+}
+
 const columns: Column<Row>[] = [
-  { title: "Volume", cell: (v) => <strong>{v.Name}</strong>, sort: (v) => v.Name },
+  { title: "Volume", cell: (v) => <strong>{linkFiles(v, v.Name)}</strong>, sort: (v) => v.Name },
   { title: "State", cell: (v) => <Badge state={stateOf(v)[0]} tone={stateOf(v)[1]} /> },
   { title: "Primary node", kind: "text", cell: (v) => v.Home, sort: (v) => v.Home },
   { title: "Size", kind: "number", cell: (v) => bytes(v.Size || undefined), sort: (v) => v.Size },
@@ -201,7 +249,10 @@ function VolumeTable({
       columns={[...columns, backup]}
       rows={rows}
       rowKey={(v) => v.ID}
-      remarks={(v) => listRemarks(v, adviseProtection(v, status, view.Places))}
+      remarks={(v) => [
+        ...listRemarks(v, adviseProtection(v, status, view.Places)),
+        ...(v.Aside ?? []).map((aside) => <SetAside volume={v} aside={aside} can={view.Can} />),
+      ]}
       empty={empty}
     />
   );

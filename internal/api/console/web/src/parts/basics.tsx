@@ -276,7 +276,7 @@ export function Facts({ of }: { of: [string, Children][] }) {
   );
 }
 
-/** Edits the parameter "filter" of the page's address. */
+/** Edits the parameter "filter" of the page's address, and returns to the first page of the results. */
 export function Filter({ label }: { label: string }) {
   return (
     <input
@@ -284,7 +284,7 @@ export function Filter({ label }: { label: string }) {
       aria-label={label}
       placeholder={label}
       value={useParams().filter ?? ""}
-      onInput={(event) => setParams({ filter: event.currentTarget.value })}
+      onInput={(event) => setParams({ filter: event.currentTarget.value, offset: "" })}
     />
   );
 }
