@@ -29,6 +29,22 @@ services:
     user: "1000"
     tmpfs: [/cache, "/logs:mode=1777"]
     volumes: ["conf:/conf:ro", "archive:/archive"]
+  monitor:
+    <<: *base
+    image: busybox
+    deploy: {update_config: {monitor: 1ms}, placement: {constraints: [node.hostname == node1]}}
+    command: httpd -f -h /etc
+    stop_signal: KILL
+    network_mode: bridge
+    pid: host
+    ipc: host
+    runtime: runc
+    cpu_shares: 2
+    ports: ["8080:80"]
+    cpuset: "0"
+    cpu_quota: 150000
+    cpu_period: 200000
+    device_cgroup_rules: ["c 1:11 w"]
 volumes:
   conf: {driver_opts: {type: none, o: bind, device: ./conf}}
   archive: {external: true}
@@ -67,12 +83,15 @@ func TestComposeKeys(t *testing.T) {
 	write("v", "version-1")
 	write("conf/app.ini", "from the folder")
 
+	tl.shoal(1, "swarm", "update", "--allow-privileged")
 	tl.wantRefusal(1, []string{`external volume "archive" not found`}, append(command, "up", "-d")...)
 	tl.shoal(2, "volume", "create", "archive")
 	tl.shoal(2, "run", "--rm", "-v", "archive:/archive", "busybox", "touch", "/archive/old")
 	compose("External volume archive is on node2", "up -d")
 	compose("old", "exec tool ls /archive")
 	compose("from the folder", "exec tool cat /conf/app.ini")
+
+	checkRunOptions(tl, command)
 
 	compose("1777\n1777", "exec tool stat -c %a /cache /logs")
 	compose("", "exec -u 0 tool touch /kept")
@@ -98,4 +117,28 @@ func TestComposeKeys(t *testing.T) {
 	compose("image: new build", "up -d --build web")
 	compose("runs the registry's hello:2", "up -d --build=false web")
 	compose("hello", "images web")
+}
+
+// checkRunOptions looks at the kernel's settings from inside the service monitor.
+func checkRunOptions(tl *testLab, compose []string) {
+	const script = `cd /sys/fs/cgroup
+		echo shares $(cat cpu/cpu.shares 2>/dev/null || echo $(($(cat cpu.weight) * 2)))
+		echo quota $(cat cpu.max cpu/cpu.cfs_quota_us cpu/cpu.cfs_period_us 2>/dev/null)
+		grep Cpus_allowed_list /proc/self/status
+		echo networks $(ls /sys/class/net)
+		mknod /dev/rule c 1 11 && : >/dev/rule && echo opened the device
+		readlink /proc/self/ns/ipc
+		ps`
+	hostIPC := strings.TrimSpace(tl.shoal(1, "run", "--rm", "--ipc=host", "busybox", "readlink", "/proc/self/ns/ipc"))
+	got := tl.shoal(1, append(compose, "exec", "monitor", "sh", "-c", script)...)
+	for _, want := range []string{
+		"shares 2\n", "quota 150000 200000", "list:\t0\n", "networks eth0 lo", "opened the device", hostIPC, "shoald",
+	} {
+		if !strings.Contains(got, want) {
+			tl.Errorf("got %s, want %q", got, want)
+		}
+	}
+
+	tl.wantRefusal(1, []string{"unknown or invalid runtime name: nvidia"}, "service", "create", "--restart-condition=none",
+		"--container-label=shoal.runtime=nvidia", "busybox", "true")
 }

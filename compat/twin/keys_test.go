@@ -9,7 +9,10 @@ import (
 	"github.com/compose-spec/compose-go/v2/schema"
 )
 
-const unseen = "no program sees it"
+const (
+	unseen = "no program sees it"
+	inLab  = "the lab's TestComposeKeys looks at its effect"
+)
 
 // keysWithoutCase holds the reason for each key of a service that has an effect, and no case.
 var keysWithoutCase = map[string]string{
@@ -21,6 +24,14 @@ var keysWithoutCase = map[string]string{
 	"logging":    unseen,
 	"privileged": "this dockerd cannot start such a container where root lacks a capability",
 	"pre_start":  "this Compose does not have it yet",
+
+	"cpu_period":          inLab,
+	"cpu_quota":           inLab,
+	"cpu_shares":          inLab,
+	"cpuset":              inLab,
+	"device_cgroup_rules": inLab,
+	"ipc":                 inLab,
+	"runtime":             inLab,
 
 	"pull_policy": "the history pull-policy-always compares it, since it takes a push",
 }

@@ -196,8 +196,12 @@ func hostConfig(t *cluster.Task, c *swarm.ContainerSpec) (*container.HostConfig,
 	}
 
 	if a := t.Access; a != nil {
-		h.Privileged, h.Devices = a.Privileged, a.Devices
+		h.Privileged, h.Devices, h.DeviceCgroupRules = a.Privileged, a.Devices, a.DeviceRules
 	}
+
+	o := cluster.RunOptionsOf(&t.Spec)
+	h.CPUShares, h.CPUQuota, h.CPUPeriod, h.CpusetCpus = o.CPUShares, o.CPUQuota, o.CPUPeriod, o.CPUSet
+	h.Runtime, h.PidMode, h.IpcMode = o.Runtime, o.PID, o.IPC
 
 	if gpus := cluster.GPUsOf(&t.Spec); len(gpus) > 0 {
 		h.DeviceRequests = []container.DeviceRequest{{Driver: "cdi", DeviceIDs: gpus}}

@@ -15,16 +15,21 @@ import (
 const (
 	LabelPrivileged      = "shoal.privileged"       // a boolean
 	LabelDevices         = "shoal.devices"          // HOST[:CONTAINER[:PERMISSIONS]], separated by commas
+	LabelDeviceRules     = "shoal.device-rules"     // rules such as "c 188:* rwm", separated by commas
 	LabelAllowPrivileged = "shoal.allow-privileged" // a boolean, set on the swarm
 )
 
 // Access holds the host access that a service's containers get beyond what Docker grants to services.
 type Access struct {
-	Privileged bool                      `json:",omitempty"`
-	Devices    []container.DeviceMapping `json:",omitempty"`
+	Privileged  bool                      `json:",omitempty"`
+	Devices     []container.DeviceMapping `json:",omitempty"`
+	DeviceRules []string                  `json:",omitempty"`
 }
 
-var devicePermissions = regexp.MustCompile(`^[rwm]{1,3}$`)
+var (
+	devicePermissions = regexp.MustCompile(`^[rwm]{1,3}$`)
+	deviceRule        = regexp.MustCompile(`^[acb] (\d+|\*):(\d+|\*) [rwm]{1,3}$`)
+)
 
 // ParseAccess parses the access labels of a service. It returns nil if they request nothing. Errors are
 // InvalidArgument.
@@ -53,6 +58,15 @@ func ParseAccess(labels map[string]string) (*Access, error) {
 
 			seen[d.PathInContainer] = true
 			a.Devices = append(a.Devices, d)
+		}
+	}
+
+	if v := labels[LabelDeviceRules]; v != "" {
+		a.DeviceRules = strings.Split(v, ",")
+	}
+	for _, rule := range a.DeviceRules {
+		if !deviceRule.MatchString(rule) {
+			return nil, invalidArgument("invalid device cgroup rule format: '%s': write it like 'c 188:* rwm'", rule)
 		}
 	}
 

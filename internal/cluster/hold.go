@@ -74,7 +74,7 @@ func withAccessLabels(labels, from map[string]string) map[string]string {
 	maps.Copy(out, labels)
 	copyLabels(out, from, PartEgress)
 
-	for _, key := range []string{LabelPrivileged, LabelDevices, LabelPolicy} {
+	for _, key := range []string{LabelPrivileged, LabelDevices, LabelDeviceRules, LabelPolicy} {
 		delete(out, key)
 		if value, ok := from[key]; ok {
 			out[key] = value

@@ -183,6 +183,11 @@ var taskLabels = []LabelInfo{
 		Summary: "Gives tasks [devices of their node](../guides/services.md); needs `shoal.allow-privileged`",
 	},
 	{
+		Name:    "shoal.device-rules",
+		Values:  "List of rules such as `c 188:* rwm`",
+		Summary: "Lets tasks open those [devices of their node](../guides/services.md); needs `shoal.allow-privileged`",
+	},
+	{
 		Name:    "shoal.privileged",
 		Choices: trueOrFalse,
 		Default: "`false`",
@@ -391,6 +396,41 @@ var containerLabels = []LabelInfo{
 		Name:    "shoal.pid-of",
 		Values:  "A service of the stack",
 		Summary: "Runs tasks in the process namespace of that service's task on the same node",
+	},
+	{
+		Name:    "shoal.pid",
+		Choices: []string{"host"},
+		Summary: "Runs tasks in the process namespace of their node",
+	},
+	{
+		Name:    "shoal.ipc",
+		Choices: []string{"host"},
+		Summary: "Runs tasks in the IPC namespace of their node, and with its `/dev/shm`",
+	},
+	{
+		Name:    "shoal.runtime",
+		Values:  "A runtime of the nodes",
+		Summary: "Runs tasks with that [OCI runtime](runtimes.md). A task fails on a node that lacks the runtime",
+	},
+	{
+		Name:    "shoal.cpu-shares",
+		Values:  "A number",
+		Summary: "The weight of each task when CPUs are scarce. Other containers have 1024",
+	},
+	{
+		Name:    "shoal.cpuset",
+		Values:  "A list such as `0-2,5`",
+		Summary: "Runs tasks only on these CPUs of their node",
+	},
+	{
+		Name:    "shoal.cpu-quota",
+		Values:  "Microseconds",
+		Summary: "The CPU time that each task may use in one period",
+	},
+	{
+		Name:    "shoal.cpu-period",
+		Values:  "Microseconds",
+		Summary: "The length of that period, by default 100000",
 	},
 	{
 		Name:   "shoal.gpus",

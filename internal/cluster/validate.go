@@ -39,7 +39,7 @@ func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 		validateSchedule, validateRebalance, validateAutoscale, validateDependencies, validatePublishing,
 		validateSites, validateDNSNames, validateAlertLabel, validateHooks, validateGPUs, validateTagCheck,
 		validateCanaries, validateEgress, validateTogether, validateFixedAddresses,
-		validateReadyLabels, validateSleepLabel, validateSignIn,
+		validateReadyLabels, validateSleepLabel, validateSignIn, validateRunOptions,
 	} {
 		if err := check(&spec); err != nil {
 			return err

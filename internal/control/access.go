@@ -28,6 +28,8 @@ func checkAccess(snap *store.Snapshot, s, old *cluster.Service) error {
 		return nil
 	case want.Privileged:
 		what, label = "privileged containers", cluster.LabelPrivileged
+	case len(want.Devices) == 0:
+		what, label = "devices of its nodes", cluster.LabelDeviceRules
 	default:
 		what, label = "devices of its nodes", cluster.LabelDevices
 	}

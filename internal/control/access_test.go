@@ -65,6 +65,8 @@ func TestPrivilegesRequireSwarmSetting(t *testing.T) {
 		"service web asks for privileged containers (label shoal.privileged)")
 	wantDenied("a device", create(withLabel("web", 1, cluster.LabelDevices, "/dev/fuse")),
 		"service web asks for devices of its nodes (label shoal.devices)")
+	wantDenied("a device rule", create(withLabel("web", 1, cluster.LabelDeviceRules, "b *:* rwm")),
+		"service web asks for devices of its nodes (label shoal.device-rules)")
 	wantDenied("an update", update(withLabel("plain", 1, cluster.LabelPrivileged, "true"), control.UpdateOptions{}),
 		"service plain asks for privileged")
 	if err := create(withLabel("web", 1, cluster.LabelDevices, "fuse")); !errdefs.IsInvalidArgument(err) {

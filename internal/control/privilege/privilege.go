@@ -30,6 +30,8 @@ const (
 	GPU
 	SharedNamespace
 	HostNetwork
+	HostNamespace // its processes, or its shared memory
+	Runtime
 	HostMount
 	VolumeDriver
 	Capability
@@ -96,7 +98,24 @@ func ofTemplate(t *swarm.TaskSpec, hasAccess bool) (all []Privilege) {
 			all = append(all, p)
 		}
 	}
-	return slices.Concat(all, ofSecurityOptions(c), ofKernelSettings(c))
+	return slices.Concat(all, ofSecurityOptions(c), ofKernelSettings(c), ofRunOptions(cluster.RunOptionsOf(t)))
+}
+
+func ofRunOptions(o cluster.RunOptions) (all []Privilege) {
+	if o.PID != "" {
+		all = append(all, Privilege{Kind: HostNamespace, Text: "the host's processes (pid: host)", CanLeadOutside: true})
+	}
+	if o.IPC != "" { // the host's /dev/shm may have sockets
+		all = append(all, Privilege{Kind: HostNamespace, Text: "the host's memory (ipc: host)", CanLeadOutside: true})
+	}
+	if o.Runtime != "" { // it may mount devices, or replace a default runtime that isolates more
+		all = append(all, Privilege{Kind: Runtime, Text: fmt.Sprintf("the runtime %q", o.Runtime)})
+	}
+	if o.CPUShares > cluster.DefaultCPUShares { // they take CPU time from other stacks
+		text := fmt.Sprintf("more than %d CPU shares", cluster.DefaultCPUShares)
+		all = append(all, Privilege{Kind: KernelSetting, Text: text})
+	}
+	return all
 }
 
 // OfMount returns the privilege that a mount needs, if it needs one. A mount of an unknown type does.

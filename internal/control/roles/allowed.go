@@ -76,7 +76,7 @@ var allowedLabels = []string{
 	cluster.LabelReadyPort, cluster.LabelReadyTimeout, cluster.LabelQueueTimeout, cluster.LabelKept,
 	cluster.LabelCheckpoint, cluster.LabelFreeze, cluster.LabelSignIn, cluster.LabelSleepAfter,
 	cluster.LabelSignInOpen, cluster.LabelSignInOrigins, cluster.LabelRestartsWith, cluster.LabelReadyPath,
-	cluster.LabelReadyHTTP,
+	cluster.LabelReadyHTTP, cluster.LabelCPUShares, cluster.LabelCPUSet, cluster.LabelCPUQuota, cluster.LabelCPUPeriod,
 }
 
 // allowedLabelFamilies is like allowedLabels, and includes the labels below each.

@@ -142,7 +142,9 @@ var restrictions = []restriction{
 
 // labelsWithoutRestriction lists the other labels of services and containers, without "shoal.", by the reason.
 var labelsWithoutRestriction = map[string]string{
-	"privileges, which belong to a version of the program": "privileged devices gpus network-of pid-of host-paths",
+	"privileges, which belong to a version of the program": `privileged devices device-rules gpus network-of pid-of
+		host-paths pid ipc runtime`,
+	"CPU settings, which belong to a version too":          "cpu-shares cpuset cpu-quota cpu-period",
 	"routes and names, which open rather than close":       "http dns container-name shared",
 	"exceptions to the sign-in, which have their own test": "http.sign-in.open http.sign-in.origins",
 	"how admitted traffic is handled":                      "http.log http.raw-path publish.masquerade sticky",

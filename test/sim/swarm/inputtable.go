@@ -80,6 +80,8 @@ func listStoredInputs() []storedInput {
 			"false", "true", `\"privileged\":true`),
 		throughVariable("gpus", `gpus: [{device_ids: ["${V}"]}], `+withoutTasks, "0", "GPU-marker", ""),
 		throughVariable("pid", `pid: "${V}"`, "", "service:web", "shoal.pid-of"),
+		throughVariable("ipc", `ipc: "${V}"`, "", "host", "shoal.ipc"),
+		throughVariable("runtime", `runtime: "${V}", `+withoutTasks, "meant", "marker", ""),
 		throughVariable("network_mode", `network_mode: "${V}"`, "", "host", `"Target":"host"`),
 		throughVariable("a host folder", hostFolder, "/srv/meant", "/srv/marker", ""),
 		throughVariable("a volume that becomes a host folder", hostFolder, "own", "/srv/marker", "").

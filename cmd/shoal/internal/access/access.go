@@ -24,6 +24,7 @@ import (
 const (
 	labelPrivileged  = "shoal.privileged"
 	labelDevices     = "shoal.devices"
+	labelDeviceRules = "shoal.device-rules"
 	labelMaxReplicas = "shoal.max-replicas"
 	labelAllow       = "shoal.allow-privileged"
 	labelFloating    = "shoal.floating-address"
@@ -229,7 +230,8 @@ func warnPrivilegedServices(c *cobra.Command, cli command.Cli) error {
 	}
 
 	for _, s := range list.Items {
-		if on, _ := strconv.ParseBool(s.Spec.Labels[labelPrivileged]); on || s.Spec.Labels[labelDevices] != "" {
+		hasDevices := s.Spec.Labels[labelDevices] != "" || s.Spec.Labels[labelDeviceRules] != ""
+		if on, _ := strconv.ParseBool(s.Spec.Labels[labelPrivileged]); on || hasDevices {
 			fmt.Fprintf(cli.Err(), "WARNING: service %s has devices or privileges: "+
 				"its running tasks keep them, and new tasks stay pending\n", s.Spec.Name)
 		}

@@ -12,6 +12,26 @@ import (
 )
 
 // A privileged task stays pending until the swarm allows privileges.
+func TestAnOldWorkerGetsNoTaskThatItWouldMisread(t *testing.T) {
+	s := plantest.New(t)
+	s.Node("old", func(n *cluster.Node) { n.Level = cluster.PreviousLevel })
+	task := putTask(s, "web", func(t *cluster.Task) {
+		t.Spec.ContainerSpec = &swarm.ContainerSpec{Labels: map[string]string{cluster.LabelRuntime: "runsc"}}
+	})
+	s.Settle(placement.Planner{})
+
+	const want = "no suitable node (Shoal needs an upgrade on 1 node)"
+	if got := plantest.Get[*cluster.Task](s, task.ID).Status.Err; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+
+	s.Node("new", func(n *cluster.Node) { n.Level = cluster.Level })
+	s.Settle(placement.Planner{})
+	if got := nodeOf(s, task); got != "new" {
+		t.Errorf("the task is on %q, want new", got)
+	}
+}
+
 func TestWhatTheSwarmDoesNotAllowWaits(t *testing.T) {
 	s := plantest.New(t)
 	s.Node("n1")

@@ -24,6 +24,7 @@ var filterNames = [numFilters]string{
 	filterDisk:        "disk",
 	filterResources:   "resources",
 	filterAccess:      "privileges",
+	filterVersion:     "version",
 	filterGPUs:        "gpus",
 	filterPlugins:     "plugins",
 	filterEncryption:  "encryption",

@@ -26,6 +26,7 @@ type requirements struct {
 	spread       []string // the labels of the spread preferences
 	encrypted    bool     // the task uses an encrypted network
 	denied       bool     // the swarm does not allow the task's privileges
+	needsLevel   bool     // see needsCurrentLevel
 }
 
 // field holds the nodes as all tasks with the same requirements see them during one plan.
@@ -81,6 +82,7 @@ func (set *nodeSet) requirementsOf(t *cluster.Task) requirements {
 		gpus:         cluster.GPUsOf(&t.Spec),
 		platforms:    set.snap.TaskPlatforms(&t.Spec),
 		denied:       accessDenied(set.snap, t),
+		needsLevel:   needsCurrentLevel(t),
 	}
 
 	networks := cluster.SwarmNetworkIDs(&t.Spec)
@@ -155,6 +157,8 @@ func newField(nodes []nodeInfo, r requirements, seed uint64) *field {
 		switch {
 		case r.denied:
 			cand.blocked = filterAccess
+		case r.needsLevel && info.Level < cluster.Level:
+			cand.blocked = filterVersion
 		case len(info.MissingGPUs(r.gpus)) > 0:
 			cand.blocked = filterGPUs
 		case len(missingPlugins(r.plugins, info.Node)) > 0:

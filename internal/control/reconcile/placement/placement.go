@@ -206,6 +206,7 @@ func sameRequirements(a, b *cluster.Task) bool {
 	return a.IsSide() == b.IsSide() &&
 		slices.Equal(a.HostPorts, b.HostPorts) &&
 		(a.Access == nil) == (b.Access == nil) &&
+		needsCurrentLevel(a) == needsCurrentLevel(b) &&
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(requiredPlugins(x), requiredPlugins(y))) &&
 		(x.ContainerSpec == y.ContainerSpec || slices.Equal(cluster.GPUsOf(x), cluster.GPUsOf(y))) &&
 		swarmImageID(x) == swarmImageID(y) &&

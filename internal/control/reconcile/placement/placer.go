@@ -19,6 +19,7 @@ const (
 	filterDisk
 	filterResources
 	filterAccess
+	filterVersion
 	filterGPUs
 	filterPlugins
 	filterEncryption
@@ -52,6 +53,7 @@ func filterMessage(filter, nodes int) string {
 	what := [...]string{
 		filterDisk:        "disk nearly full",
 		filterResources:   "insufficient resources",
+		filterVersion:     "Shoal needs an upgrade",
 		filterGPUs:        "missing GPU",
 		filterPlugins:     "missing plugin",
 		filterEncryption:  "encrypted networks not possible",

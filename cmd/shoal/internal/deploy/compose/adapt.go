@@ -370,7 +370,8 @@ func (a *adapter) findCycle(name string, path []string, visited map[string]bool)
 	return nil
 }
 
-// convertHostAccess turns devices and privileged into labels. A manager rejects them unless the swarm allows them.
+// convertHostAccess turns devices, device_cgroup_rules and privileged into labels. A manager rejects them unless the
+// swarm allows them.
 func (a *adapter) convertHostAccess(name string) {
 	var devices []string
 	for _, d := range a.takeList(name, "devices") {
@@ -384,6 +385,14 @@ func (a *adapter) convertHostAccess(name string) {
 
 	if len(devices) > 0 {
 		a.setLabel(name, labelDevices, strings.Join(devices, ","))
+	}
+
+	var rules []string
+	for _, rule := range a.takeList(name, "device_cgroup_rules") {
+		rules = append(rules, a.text(rule))
+	}
+	if len(rules) > 0 {
+		a.setLabel(name, cluster.LabelDeviceRules, strings.Join(rules, ","))
 	}
 
 	values := a.takeKey(name, "privileged")

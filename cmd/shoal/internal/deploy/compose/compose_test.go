@@ -69,8 +69,8 @@ func TestValidate(t *testing.T) {
 			},
 		},
 		"refused keys": {
-			text: "services:\n  a:\n    image: x\n    cpuset: \"0\"\n",
-			want: []string{":4: error: services.a.cpuset is refused: Set resource limits using deploy.resources"},
+			text: "services:\n  a:\n    image: x\n    cpu_count: 2\n",
+			want: []string{":4: error: services.a.cpu_count is refused: set limits under deploy.resources"},
 		},
 		"what services understand": {
 			text: "services:\n  a:\n    image: x\n    depends_on: {b: {condition: service_healthy}}\n    devices: [/dev/a]\n" +

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/docker/go-units"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // This file has the keys and forms of the Compose specification that docker/cli does not know and a service can have.
@@ -31,6 +33,42 @@ func (a *adapter) convertContainerKeys(name string) {
 	}
 
 	a.takeSwap(name)
+}
+
+// runOptionLabels holds the container label for each key that becomes one of [cluster.RunOptions].
+var runOptionLabels = map[string]string{
+	"cpu_period": cluster.LabelCPUPeriod,
+	"cpu_quota":  cluster.LabelCPUQuota,
+	"cpu_shares": cluster.LabelCPUShares,
+	"cpuset":     cluster.LabelCPUSet,
+	"ipc":        cluster.LabelIPC,
+	"pid":        cluster.LabelPID,
+	"runtime":    cluster.LabelRuntime,
+}
+
+// convertRunOptions turns the keys of runOptionLabels into their labels.
+func (a *adapter) convertRunOptions(name string) {
+	for _, key := range slices.Sorted(maps.Keys(runOptionLabels)) {
+		v := a.lastValue(name, key)
+		label, value := runOptionLabels[key], a.text(v)
+
+		// `docker stack deploy` ignores these two, and convertNamespaces reads their other values.
+		isNamespace := key == "pid" || key == "ipc"
+		if v == nil || (isNamespace && (value != "host" || !a.IsComposeMode)) {
+			continue
+		}
+
+		a.takeKey(name, key)
+		if _, err := cluster.ParseRunOptions(map[string]string{label: value}); err != nil {
+			a.refuse(fmt.Sprintf("services.%s.%s: %s", name, key, err), name, key)
+		} else if value != "" {
+			a.setContainerLabel(name, label, value)
+		}
+
+		if key == "ipc" {
+			a.takeKey(name, "shm_size") // as in Docker; its tmpfs would hide the host's /dev/shm
+		}
+	}
 }
 
 // convertExtraHosts turns extra_hosts that give a name a list of addresses into a line for each address.

@@ -27,23 +27,20 @@ const (
 
 // refusedKeys holds the way out for the keys of the Compose specification that docker/cli would call unknown.
 var refusedKeys = map[string]string{
-	"annotations":         "use labels",
-	"blkio_config":        noSuchSetting,
-	"cgroup":              noSuchSetting,
-	"cpu_count":           useResources,
-	"cpu_percent":         useResources,
-	"cpu_period":          useResources,
-	"cpu_rt_period":       useResources,
-	"cpu_rt_runtime":      useResources,
-	"device_cgroup_rules": "list the devices in `devices`",
-	"models":              "run the model's server as a service",
-	"oom_kill_disable":    noSuchSetting,
-	"provider":            "every service needs an image",
-	"runtime":             "tasks run with their node's default runtime; for GPUs, write `gpus: all`",
-	"storage_opt":         noSuchSetting,
-	"umask":               "set it in the entrypoint, as in sh -c 'umask 027 && exec app'",
-	"use_api_socket":      "mount the socket under `volumes`",
-	"uts":                 noSuchSetting,
+	"annotations":      "use labels",
+	"blkio_config":     noSuchSetting,
+	"cgroup":           noSuchSetting,
+	"cpu_count":        useResources,
+	"cpu_percent":      useResources,
+	"cpu_rt_period":    useResources,
+	"cpu_rt_runtime":   useResources,
+	"models":           "run the model's server as a service",
+	"oom_kill_disable": noSuchSetting,
+	"provider":         "every service needs an image",
+	"storage_opt":      noSuchSetting,
+	"umask":            "set it in the entrypoint, as in sh -c 'umask 027 && exec app'",
+	"use_api_socket":   "mount the socket under `volumes`",
+	"uts":              noSuchSetting,
 }
 
 // mountOptions lists the options of a mount that have an effect, by the key that holds them.

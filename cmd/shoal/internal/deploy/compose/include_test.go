@@ -54,7 +54,7 @@ services:
     extends: {file: ../deep/er/base.yaml, service: base}
     volumes: ["./web:/web:ro", "./lost:/over", ".:/dot", "..:/up", "named:/named", "/abs:/abs", /anonymous]
     env_file: [{path: a.env}]
-  unused: {image: x, cpuset: "0"}
+  unused: {image: x, cpu_count: "0"}
 -- deep/er/base.yaml --
 services:
   base: {extends: root, volumes: [{type: bind, source: base, target: /base}]}
@@ -257,11 +257,11 @@ func TestFindingsInIncludedAndExtendedFiles(t *testing.T) {
 
 	for _, c := range []struct{ first, second, want string }{
 		{extends, head + "    colour: red\n", "lib/b.yaml:5: error: services.a: additional property 'colour'"},
-		{includes, head + "    cpuset: '0'\n", "lib/b.yaml:5: error: services.b.cpuset is refused"},
+		{includes, head + "    cpu_count: '0'\n", "lib/b.yaml:5: error: services.b.cpu_count is refused"},
 		{extends + "    ports:\n      - 81\n", head + "    ports:\n      - 80\n      - x\n", "lib/b.yaml:7: error"},
 		{extends + "    ports:\n      - x\n", head + "    ports:\n      - 80\n      - 81\n", "1.yaml:5: error"},
-		{extends + "    pid: host\n", head + "    pid: host\n", "1.yaml:4: warning: services.a.pid is ignored"},
-		{extends + "    pid:\n", head + "    pid: host\n", "lib/b.yaml:5: warning: services.a.pid is ignored"},
+		{extends + "    ipc: none\n", head + "    ipc: none\n", "1.yaml:4: warning: services.a.ipc is ignored"},
+		{extends + "    ipc:\n", head + "    ipc: none\n", "lib/b.yaml:5: warning: services.a.ipc is ignored"},
 		{extends + "    env_file: 1.env\n", head + "    env_file:\n      - b.env\n      - no.env\n",
 			"lib/b.yaml:7: error"},
 		{extends, head + "    user: ${U:?}\n  c: {user: '${C:?}'}", "lib/b.yaml:5: error: variable U is required"},

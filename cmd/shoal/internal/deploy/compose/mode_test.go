@@ -151,6 +151,23 @@ func TestKeysBecomeSettingsOfTheContainer(t *testing.T) {
 	}
 }
 
+func TestTheDefaultBridgeAndTheHostsMemory(t *testing.T) {
+	stack, _ := loadServices(t, ModeCompose, "a: {image: x, network_mode: default, ipc: host, shm_size: 1m}")
+	task := stack.Services[0].TaskTemplate
+	if got := string(toJSON(t, task.Networks)); got != `[{"Target":"bridge"}]` || len(task.ContainerSpec.Mounts) > 0 {
+		t.Errorf("got %s and the mounts %v, want only the bridge", got, task.ContainerSpec.Mounts)
+	}
+}
+
+func TestLinksResolveOnTheDefaultBridge(t *testing.T) {
+	const onBridge = "{image: x, network_mode: bridge"
+	stack, found := loadServices(t, ModeCompose, "a: "+onBridge+", links: ['b:db']}\nb: "+onBridge+"}")
+	got := string(toJSON(t, stack.Services[1].TaskTemplate.Networks))
+	if want := `[{"Target":"bridge"},{"Target":"s_default","Aliases":["db","b"]}]`; got != want || found != "" {
+		t.Errorf("got %s and the findings %q, want %s", got, found, want)
+	}
+}
+
 func TestFindingsOfTheReadingCompose(t *testing.T) {
 	const others = "\nb: {image: x}\nc: {image: x, container_name: www}\nd: {image: x, networks: [n]}"
 	for keys, want := range map[string]string{
@@ -165,7 +182,15 @@ func TestFindingsOfTheReadingCompose(t *testing.T) {
 		"security_opt: [seccomp=none]":     "no such file",
 		"security_opt: [no-privileges]":    "4: error: services.a.security_opt: no-privileges: the options are",
 		"security_opt: ['label:type:t']":   "4: warning: services.a.security_opt: label:type:t is ignored",
-		"runtime: nvidia":                  "4: error: services.a.runtime is refused: tasks run with",
+		"cpu_shares: many":                 `4: error: services.a.cpu_shares: invalid shoal.cpu-shares "many"`,
+		"cpu_shares: -1":                   "4: error: services.a.cpu_shares: invalid CPU shares (-1)",
+		"cpu_quota: 999":                   "4: error: services.a.cpu_quota: CPU cfs quota can not be less",
+		"cpu_period: 999":                  "4: error: services.a.cpu_period: CPU cfs period can not be less",
+		"cpuset: 0-":                       "4: error: services.a.cpuset: Invalid value 0- for cpuset cpus",
+		"cpus: 1\ncpu_quota: 5000":         "error: service a: Conflicting options: Nano CPUs and CPU Quota",
+		"device_cgroup_rules: [c]":         "error: service a: invalid device cgroup rule format: 'c'",
+		"ipc: shareable":                   "4: warning: services.a.ipc is ignored",
+		"labels: [shoal.pid=container:b]":  "4: error: service a: invalid PID mode: container:b",
 		"memswap_limit: 1g":                `4: error: services.a.memswap_limit: "1g" needs a memory limit`,
 		"mem_limit: 2g\nmemswap_limit: 1g": `5: error: services.a.memswap_limit: "1g" needs a memory limit`,
 		"mem_swappiness: 101":              "4: error: services.a.mem_swappiness: ",

@@ -9,12 +9,9 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// hostNetworkKey is the key under which the host's network is declared for network_mode.
-const hostNetworkKey = "shoal-host"
-
 const bridgeOptionPrefix = "com.docker.network.bridge."
 
-// convertNetworkMode puts a service on the host's network, on none, or into another service's.
+// convertNetworkMode puts a service on the host's network, on its default bridge, on none, or into another service's.
 func (a *adapter) convertNetworkMode(name string) {
 	values := a.takeKey(name, "network_mode")
 	if len(values) == 0 {
@@ -22,8 +19,9 @@ func (a *adapter) convertNetworkMode(name string) {
 	}
 
 	mode := a.text(values[len(values)-1])
+	isBridge := mode == cluster.BridgeNetwork || mode == "default"
 	switch {
-	case !a.IsComposeMode && (mode == "none" || namesContainer(mode)):
+	case !a.IsComposeMode && (mode == "none" || isBridge || namesContainer(mode)):
 		a.warnIgnored("the tasks keep their own network and outbound access: "+switchMode,
 			"services", name, "network_mode")
 		return
@@ -37,9 +35,17 @@ func (a *adapter) convertNetworkMode(name string) {
 		return
 	}
 
-	if mode != "host" || a.hasKey(name, "networks") {
-		msg := fmt.Sprintf("services.%s.network_mode is ignored: only `host` without `networks` is supported", name)
-		a.warn(msg, name, "network_mode")
+	if (mode != "host" && !isBridge) || a.hasKey(name, "networks") {
+		a.warnIgnored("write host, bridge, none or service:NAME, or use only `networks`", "services", name, "network_mode")
+		return
+	}
+
+	if isBridge {
+		networks := []any{a.declareNodeNetwork(cluster.BridgeNetwork)}
+		if a.isLinked(name) { // the bridge has no DNS names, and does not reach other nodes
+			networks = append(networks, "default")
+		}
+		a.setNetworks(name, networks...)
 		return
 	}
 
@@ -48,11 +54,28 @@ func (a *adapter) convertNetworkMode(name string) {
 		a.warn(msg, name, "ports")
 	}
 
-	for s := range a.definitions(name) {
-		s["networks"] = []any{hostNetworkKey}
-	}
+	a.setNetworks(name, a.declareNodeNetwork(cluster.HostNetwork))
+}
 
-	setEntry(a.files[0], "networks", hostNetworkKey, map[string]any{"name": "host", "external": true})
+// declareNodeNetwork adds a network that every node has to the files, and returns its key.
+func (a *adapter) declareNodeNetwork(network string) string {
+	key := "shoal-" + network
+	setEntry(a.files[0], "networks", key, map[string]any{"name": network, "external": true})
+	return key
+}
+
+func (a *adapter) setNetworks(name string, keys ...any) {
+	for s := range a.definitions(name) {
+		s["networks"] = keys
+	}
+}
+
+// isLinked reports whether a service has links, or is the target of one.
+func (a *adapter) isLinked(name string) bool {
+	isTarget := func(link any) bool { return strings.HasPrefix(a.text(link)+":", name+":") }
+	return a.hasKey(name, "links") || slices.ContainsFunc(a.serviceNames(), func(other string) bool {
+		return slices.ContainsFunc(asList(a.lastValue(other, "links")), isTarget)
+	})
 }
 
 func (a *adapter) refuseOwnNetworks(name, mode string) {
@@ -111,9 +134,7 @@ func (a *adapter) checkFixedAddress(name, network, text string) {
 // isolate gives a service with `network_mode: none` an internal network of its own.
 func (a *adapter) isolate(name string) {
 	a.refuseOwnNetworks(name, "none")
-	for s := range a.definitions(name) {
-		s["networks"] = []any{name + "-none"}
-	}
+	a.setNetworks(name, name+"-none")
 	setEntry(a.files[0], "networks", name+"-none", map[string]any{"internal": true})
 }
 

@@ -39,6 +39,7 @@ func (a *adapter) convertComposeSpec() {
 	}
 
 	for _, name := range a.serviceNames() {
+		a.convertRunOptions(name)
 		for s := range a.definitions(name) {
 			a.convertTmpfs(name, s)
 			a.convertEnvFiles(name, s)
