@@ -82,8 +82,8 @@ func (s *SecretData) GoString() string { return s.String() }
 var secretOrConfigName = regexp.MustCompile(`^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$`)
 
 // ValidateSecretSpec checks the spec of a new secret. Errors are InvalidArgument, with Docker's messages. A missing
-// driver is detected only when a task needs the secret.
-func ValidateSecretSpec(s swarm.SecretSpec) error {
+// driver is detected only when a task needs the secret. Swarm refuses an empty secret, and Compose allows it.
+func ValidateSecretSpec(s swarm.SecretSpec, mayBeEmpty bool) error {
 	if err := validateSecretOrConfigName(s.Name); err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func ValidateSecretSpec(s swarm.SecretSpec) error {
 		return validateTemplating(s.Templating)
 	}
 
-	if len(s.Data) < 1 || len(s.Data) >= MaxSecretSize {
+	if (len(s.Data) == 0 && !mayBeEmpty) || len(s.Data) >= MaxSecretSize {
 		return invalidArgument("secret data must be larger than 0 and less than %d bytes", MaxSecretSize)
 	}
 
@@ -107,11 +107,11 @@ func ValidateSecretSpec(s swarm.SecretSpec) error {
 }
 
 // ValidateConfigSpec checks the spec of a new config. Errors are InvalidArgument, with Docker's messages.
-func ValidateConfigSpec(c swarm.ConfigSpec) error {
+func ValidateConfigSpec(c swarm.ConfigSpec, mayBeEmpty bool) error {
 	if err := validateSecretOrConfigName(c.Name); err != nil {
 		return err
 	}
-	if len(c.Data) < 1 || len(c.Data) >= maxConfigSize {
+	if (len(c.Data) == 0 && !mayBeEmpty) || len(c.Data) >= maxConfigSize {
 		return invalidArgument("config data must be larger than 0 and less than %d bytes", maxConfigSize)
 	}
 	return validateTemplating(c.Templating)

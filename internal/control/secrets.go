@@ -116,7 +116,7 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 	if err != nil {
 		return "", err
 	}
-	if err := cluster.ValidateSecretSpec(spec); err != nil {
+	if err := cluster.ValidateSecretSpec(spec, m.isDeploy); err != nil {
 		return "", err
 	}
 
@@ -162,7 +162,7 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 	if err != nil {
 		return "", err
 	}
-	if err := cluster.ValidateConfigSpec(spec); err != nil {
+	if err := cluster.ValidateConfigSpec(spec, m.isDeploy); err != nil {
 		return "", err
 	}
 
@@ -242,6 +242,9 @@ func (c *Control) changeSecret(
 					errOnlyLabels(), old.Spec.Name, user)
 			}
 
+			if err := cluster.ValidateSecretSpec(spec, m.isDeploy); err != nil {
+				return err
+			}
 			return createSecretVersion(ctx, tx, old, spec, newID, cluster.MadeByDeploy)
 		}
 
@@ -299,6 +302,10 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 		case spec.Data != nil && !bytes.Equal(spec.Data, old.Spec.Data):
 			err := configVersion(old).checkRedeploy(tx.Snapshot, old.Spec.Labels, spec.Labels, spec.Data)
 			if err != nil {
+				return err
+			}
+
+			if err := cluster.ValidateConfigSpec(spec, m.isDeploy); err != nil {
 				return err
 			}
 

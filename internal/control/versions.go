@@ -53,6 +53,10 @@ func (c *Control) RotateSecret(ctx context.Context, ref string, data []byte) (*s
 
 		spec := old.Clone().(*cluster.Secret).Spec
 		spec.Data = data
+		if err := cluster.ValidateSecretSpec(spec, false); err != nil {
+			return nil, err
+		}
+
 		before := tx.OwnCertificates()
 		if err := createSecretVersion(ctx, tx, old, spec, id, cluster.MadeByRotate); err != nil {
 			return nil, err
@@ -170,6 +174,9 @@ func (c *Control) RotateConfig(
 
 		spec := old.Clone().(*cluster.Config).Spec
 		spec.Data = data
+		if err := cluster.ValidateConfigSpec(spec, false); err != nil {
+			return nil, err
+		}
 		if err := createConfigVersion(ctx, tx, old, spec, id, cluster.MadeByRotate); err != nil {
 			return nil, err
 		}
@@ -262,10 +269,6 @@ func createSecretVersion(
 	spec swarm.SecretSpec,
 	id, madeBy string,
 ) error {
-	if err := cluster.ValidateSecretSpec(spec); err != nil {
-		return err
-	}
-
 	prior, next := old.Clone().(*cluster.Secret), &cluster.Secret{}
 	prior.Versioned, prior.Spec.Name = supersededIdentity(old.Versioned, spec.Name, func(name string) bool {
 		_, taken := tx.SecretByName(name)
@@ -301,10 +304,6 @@ func createConfigVersion(
 	spec swarm.ConfigSpec,
 	id, madeBy string,
 ) error {
-	if err := cluster.ValidateConfigSpec(spec); err != nil {
-		return err
-	}
-
 	prior, next := old.Clone().(*cluster.Config), &cluster.Config{}
 	prior.Versioned, prior.Spec.Name = supersededIdentity(old.Versioned, spec.Name, func(name string) bool {
 		_, taken := tx.ConfigByName(name)

@@ -52,6 +52,10 @@ type Submission struct {
 	Prune bool     `json:",omitempty"`
 	Keep  []string `json:",omitempty"`
 
+	// EmptySecrets and EmptyConfigs name those without data that are to be empty, and not to keep what they have.
+	EmptySecrets []string `json:",omitempty"`
+	EmptyConfigs []string `json:",omitempty"`
+
 	// GeneratedSecrets have no data. The swarm creates a value for each that has never had one.
 	GeneratedSecrets []swarm.SecretSpec `json:",omitempty"`
 	// Variables is kept with the revision. If the stored variables have another number by now, that is a conflict.

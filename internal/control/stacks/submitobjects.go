@@ -57,12 +57,20 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 	}
 
 	for _, spec := range secrets {
+		if spec.Data == nil && slices.Contains(sub.EmptySecrets, spec.Name) {
+			spec.Data = []byte{}
+		}
+
 		err := storeFile(ctx, d, sub, spec.Name, spec, (*store.Snapshot).SecretByName, d.CreateSecret, d.UpdateSecret)
 		if err != nil {
 			return err
 		}
 	}
 	for _, spec := range sub.Configs {
+		if spec.Data == nil && slices.Contains(sub.EmptyConfigs, spec.Name) {
+			spec.Data = []byte{}
+		}
+
 		err := storeFile(ctx, d, sub, spec.Name, spec, (*store.Snapshot).ConfigByName, d.CreateConfig, d.UpdateConfig)
 		if err != nil {
 			return err

@@ -3,6 +3,7 @@ package deploy
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/client"
@@ -20,10 +21,18 @@ func hasLargeFiles(stack *compose.Stack) bool {
 	return size > shoalapi.MaxSubmittedData
 }
 
-// storeFiles sends the secrets and configs of a submission one by one, which changes no service. It returns Docker's
-// lines about those that it has created.
-func storeFiles(ctx context.Context, api client.APIClient, sub shoalapi.Submission) (actions []string, err error) {
-	for _, spec := range sub.Secrets {
+// storeFiles takes the secrets and configs out of a submission and sends them one by one, which changes no service. It
+// leaves the empty ones, which Docker's API refuses. It returns Docker's lines about those that it has created.
+func storeFiles(ctx context.Context, api client.APIClient, sub *shoalapi.Submission) (actions []string, err error) {
+	secrets, configs := sub.Secrets, sub.Configs
+	sub.Secrets, sub.Configs = nil, nil
+
+	for _, spec := range secrets {
+		if slices.Contains(sub.EmptySecrets, spec.Name) {
+			sub.Secrets = append(sub.Secrets, spec)
+			continue
+		}
+
 		old, err := api.SecretInspect(ctx, spec.Name, client.SecretInspectOptions{})
 		if err == nil {
 			update := client.SecretUpdateOptions{Version: old.Secret.Version, Spec: spec}
@@ -37,7 +46,12 @@ func storeFiles(ctx context.Context, api client.APIClient, sub shoalapi.Submissi
 		}
 	}
 
-	for _, spec := range sub.Configs {
+	for _, spec := range configs {
+		if slices.Contains(sub.EmptyConfigs, spec.Name) {
+			sub.Configs = append(sub.Configs, spec)
+			continue
+		}
+
 		old, err := api.ConfigInspect(ctx, spec.Name, client.ConfigInspectOptions{})
 		if err == nil {
 			update := client.ConfigUpdateOptions{Version: old.Config.Version, Spec: spec}

@@ -55,6 +55,7 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 		Commit:        p.opts.Commit,
 		Warnings:      p.out.OwnWarnings(),
 	}
+	sub.EmptySecrets, sub.EmptyConfigs = p.stack.ListEmpty()
 	sub.Files, sub.Attachments = p.stack.Files()
 	sub.ExternalVolumes, sub.Inline = p.stack.ExternalVolumes(), p.stack.Outline().ListInline(p.stack.Name)
 	sub.ShowLimitations = p.chooseShowLimitations()
@@ -171,11 +172,10 @@ func (p Project) submit(ctx context.Context, why purpose, c consent) (result sho
 
 	var stored []string
 	if hasLargeFiles(p.stack) {
-		stored, err = storeFiles(ctx, p.cli.Client(), sub)
+		stored, err = storeFiles(ctx, p.cli.Client(), &sub)
 		if err != nil {
 			return result, err
 		}
-		sub.Secrets, sub.Configs = nil, nil
 	}
 
 	sub.Inputs, sub.IsNamedAfterFolder = p.describeInputs(), p.opts.Compose.IsNamedAfterFolder

@@ -116,7 +116,5 @@ func (s *Stack) addGeneratedSecret(name string, secret types.SecretConfig) error
 	spec := specs[0]
 	spec.Data = nil
 	s.GeneratedSecrets = append(s.GeneratedSecrets, spec)
-
-	spec.Data = []byte("?") // lets the rest of the secret be checked
-	return cluster.ValidateSecretSpec(spec)
+	return cluster.ValidateSecretSpec(spec, true)
 }

@@ -99,6 +99,21 @@ func (s *Stack) ExternalVolumes() (names []string) {
 	return slices.Compact(names)
 }
 
+// ListEmpty returns the names of the secrets and configs whose content has no bytes.
+func (s *Stack) ListEmpty() (secrets, configs []string) {
+	for _, spec := range s.Secrets {
+		if len(spec.Data) == 0 && spec.Driver == nil {
+			secrets = append(secrets, spec.Name)
+		}
+	}
+	for _, spec := range s.Configs {
+		if len(spec.Data) == 0 {
+			configs = append(configs, spec.Name)
+		}
+	}
+	return secrets, configs
+}
+
 // Files returns the Compose files as they were read: those of the options but standard input, and those that they
 // include or extend, which are named from the first file's folder like the attachments of a [Bundle].
 func (s *Stack) Files() (given, referenced []File) {
@@ -276,7 +291,7 @@ func (s *Stack) addSecret(name string) error {
 	}
 
 	s.Secrets = append(s.Secrets, specs[0])
-	return objectError("secret", name, cluster.ValidateSecretSpec(specs[0]))
+	return objectError("secret", name, cluster.ValidateSecretSpec(specs[0], s.IsComposeMode()))
 }
 
 func (s *Stack) addConfig(name string) error {
@@ -302,7 +317,7 @@ func (s *Stack) addConfig(name string) error {
 	}
 
 	s.Configs = append(s.Configs, specs[0])
-	return objectError("config", name, cluster.ValidateConfigSpec(specs[0]))
+	return objectError("config", name, cluster.ValidateConfigSpec(specs[0], s.IsComposeMode()))
 }
 
 // readContent returns the content of a secret's or config's file, or inline if it has none. It points o at an empty file,
