@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
@@ -154,31 +153,39 @@ func (p *project) newLogsCommand() *cobra.Command {
 
 func (p *project) newConfigCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:                   "config [OPTIONS]",
+		Use:                   "config [OPTIONS] [SERVICE...]",
 		Short:                 "Print the merged files, with their variables filled in",
-		Args:                  cli.NoArgs,
 		DisableFlagsInUseLine: true,
 	}
 	quiet := cmd.Flags().BoolP("quiet", "q", false, "Only check the files")
 	keepsVariables := cmd.Flags().Bool("no-interpolate", false, "Do not fill in the variables")
+	format := cmd.Flags().String("format", "yaml", `Format of the output ("yaml", "json")`)
 	lists := []string{"services", "images", "volumes", "networks", "profiles"}
 	for _, name := range lists {
 		cmd.Flags().Bool(name, false, "Print the names of the "+name)
 	}
 
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+		if *format != "yaml" && *format != "json" {
+			return fmt.Errorf("unsupported format %q: use yaml or json", *format)
+		}
+
 		files, err := p.findFileOptions(cmd.Context(), "")
 		if err != nil {
 			return err
 		}
 
+		files.Named = names
 		asked := slices.IndexFunc(lists, func(name string) bool { return isSet(cmd.Flags(), name) })
 		if !*quiet && asked < 0 {
 			files.SkipInterpolation = *keepsVariables
-			return p.printConfig(files)
+			return p.printConfig(files, *format == "json")
 		}
 
 		stack, err := compose.Load(p.name, files, p.cli.Err())
+		if err == nil {
+			err = stack.KeepNamed()
+		}
 		if err != nil || *quiet {
 			return err
 		}
@@ -189,9 +196,9 @@ func (p *project) newConfigCommand() *cobra.Command {
 
 // printConfig prints the merged files. Like Compose, and unlike `docker stack config`, it doubles each dollar sign of
 // an interpolated file, so that reading the output does not take a part of a password for a variable.
-func (p *project) printConfig(files compose.Options) error {
+func (p *project) printConfig(files compose.Options, asJSON bool) error {
 	var merged strings.Builder
-	if err := compose.PrintConfig(files, &merged, p.cli.Err()); err != nil {
+	if err := compose.PrintProject(p.name, files, asJSON, &merged, p.cli.Err()); err != nil {
 		return err
 	}
 	if err := p.checkExport(files); err != nil {

@@ -62,7 +62,6 @@ var refusedFlags = map[string]map[string]string{
 	},
 	"config": {
 		"environment variables": "Use 'shoal env ls', and 'shoal compose validate' for unset variables",
-		"format":                "Use the YAML output, with a converter such as yq",
 		"hash":                  useDryRunOfUp,
 		"lock-image-digests resolve-image-digests": "Use 'shoal compose images': every deploy pins the digests",
 		"models":   "Use a service that runs the model server",

@@ -15,21 +15,27 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// PrintConfig merges Compose files and writes the result to out. It need not be a complete stack.
-func PrintConfig(opts Options, out, warnings io.Writer) error {
-	a, err := readFiles(opts)
+// loadForPrinting reads and checks Compose files. They need not be a complete stack.
+func loadForPrinting(opts Options, warnings io.Writer) (a *adapter, cfg *types.Config, err error) {
+	a, err = readFiles(opts)
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 
-	var cfg *types.Config
 	a.collectFailures(func(loaded *types.Config) *failure {
 		cfg = loaded
 		return nil
 	})
 	a.checkDotEnv()
 	a.warnOfUnusedLocalValues()
-	if err := report(a.sortedFindings(), warnings); err != nil {
+	return a, cfg, report(a.sortedFindings(), warnings)
+}
+
+// PrintConfig writes the merged files in the form of `docker stack config`, with Shoal's labels in place of the keys that
+// Docker's client lacks.
+func PrintConfig(opts Options, out, warnings io.Writer) error {
+	a, cfg, err := loadForPrinting(opts, warnings)
+	if err != nil {
 		return err
 	}
 
@@ -41,7 +47,10 @@ func PrintConfig(opts Options, out, warnings io.Writer) error {
 	if err != nil {
 		return err
 	}
+	return writeYAML(out, doc)
+}
 
+func writeYAML(out io.Writer, doc any) error {
 	var buf bytes.Buffer
 	enc := yaml.NewEncoder(&buf)
 	enc.SetIndent(2)
@@ -54,7 +63,7 @@ func PrintConfig(opts Options, out, warnings io.Writer) error {
 		text = tabBlock.ReplaceAll(text, []byte("${1}2${2}"))
 	}
 
-	_, err = out.Write(text)
+	_, err := out.Write(text)
 	return err
 }
 

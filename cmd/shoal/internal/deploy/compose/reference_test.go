@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"os"
 	"os/exec"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/docker/cli/cli/compose/schema"
 	"github.com/docker/cli/cli/compose/types"
+	"github.com/google/go-cmp/cmp"
 )
 
 const anyStack = "s"
@@ -111,6 +113,24 @@ func TestReferenceTellsWhatEachKeyDoes(t *testing.T) {
 		if got, found := e.findSupport(t); got != want {
 			t.Errorf("%s: the support is %q, and the page says %q; findings: %v", e.text, got, e.support, found)
 		}
+		if e.support != "refused" && e.reading == ModeCompose {
+			e.checkPrinted(t)
+		}
+	}
+}
+
+// checkPrinted fails the test unless what `compose config` prints for the example deploys the same objects.
+func (e example) checkPrinted(t *testing.T) {
+	t.Helper()
+	var printed strings.Builder
+	name, opts := e.options(t, e.file(t))
+	if err := PrintProject(name, opts, false, &printed, io.Discard); err != nil {
+		t.Fatalf("%s: %v", e.text, err)
+	}
+
+	want, _ := e.load(t)
+	if got, found := e.loadFile(t, parseMapping(t, printed.String())); got != want {
+		t.Errorf("%s is printed as another stack: %v\n%s\n%s", e.text, found, &printed, cmp.Diff(want, got))
 	}
 }
 
@@ -174,6 +194,11 @@ func (e example) checkWarnings(t *testing.T, keys map[string]any, objects string
 // load returns the swarm objects of a file with the example, as JSON, and its findings.
 func (e example) load(t *testing.T) (string, []finding) {
 	t.Helper()
+	return e.loadFile(t, e.file(t))
+}
+
+func (e example) file(t *testing.T) map[string]any {
+	t.Helper()
 	file := parseMapping(t, surroundings)
 	parent := file
 	for _, key := range e.place {
@@ -186,7 +211,12 @@ func (e example) load(t *testing.T) (string, []finding) {
 		clear(parent) // the example is the whole object
 	}
 	maps.Copy(parent, e.keys)
+	return file
+}
 
+// options returns the stack's name and the options with which the example's mode reads a file.
+func (e example) options(t *testing.T, file map[string]any) (string, Options) {
+	t.Helper()
 	name, opts := anyStack, optionsFor(t, file)
 	opts.IsComposeMode = e.reading == ModeCompose
 	if e.reading == ModeCompose { // `shoal deploy` also builds, and takes the stack's name from the project
@@ -196,8 +226,12 @@ func (e example) load(t *testing.T) (string, []finding) {
 		}
 		name, opts.Build = project, true
 	}
+	return name, opts
+}
 
-	stack, found, err := validate(name, opts)
+func (e example) loadFile(t *testing.T, file map[string]any) (string, []finding) {
+	t.Helper()
+	stack, found, err := validate(e.options(t, file))
 	if err != nil {
 		t.Fatal(err)
 	}
