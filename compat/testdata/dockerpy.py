@@ -40,7 +40,7 @@ def tar(name, data):
 
 def system(c):
     assert c.ping() is True
-    assert c.version()["ApiVersion"] == "1.56"
+    assert c.version()["ApiVersion"] == "1.57"
     assert c.info()["Swarm"]["LocalNodeState"] == "inactive"
     assert c.df()["Images"] is not None
 

@@ -74,13 +74,13 @@ func TestClientSystem(t *testing.T) {
 
 	c, ctx := newClient(t, httpapi.New(apitest.Config(e, apitest.NewSwarm(apitest.Manager))))
 	p, err := c.Ping(ctx, client.PingOptions{NegotiateAPIVersion: true})
-	if err != nil || p.APIVersion != "1.56" || p.OSType != "linux" || p.SwarmStatus == nil ||
+	if err != nil || p.APIVersion != "1.57" || p.OSType != "linux" || p.SwarmStatus == nil ||
 		!p.SwarmStatus.ControlAvailable {
 		t.Errorf("ping %+v, %v", p, err)
 	}
 
 	v, err := c.ServerVersion(ctx, client.ServerVersionOptions{})
-	if err != nil || v.Version != "0.1.0" || v.APIVersion != "1.56" || v.MinAPIVersion != "1.24" {
+	if err != nil || v.Version != "0.1.0" || v.APIVersion != "1.57" || v.MinAPIVersion != "1.24" {
 		t.Errorf("version %+v, %v", v, err)
 	}
 

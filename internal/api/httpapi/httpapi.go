@@ -1,4 +1,4 @@
-// Package httpapi serves the Docker Engine API, unversioned and as /v1.24 to /v1.56, with the types of
+// Package httpapi serves the Docker Engine API, unversioned and as /v1.24 to /v1.57, with the types of
 // github.com/moby/moby/api.
 //
 // It parses requests and writes responses: routes, API versions (package compat), limits, status codes and errors for

@@ -69,15 +69,15 @@ func TestBadInput(t *testing.T) {
 		status                                int
 		message                               string // a prefix
 	}{
-		{"unknown route", "GET", "/v1.56/nothing", "", "", 404, "page not found"},
+		{"unknown route", "GET", "/v1.57/nothing", "", "", 404, "page not found"},
 		{"unknown route without a version", "GET", "/nothing", "", "", 404, "page not found"},
 		{"wrong method", "PUT", "/services/create", jsonType, "{}", 404, "page not found"},
-		{"only a version", "GET", "/v1.56", "", "", 404, "page not found"},
+		{"only a version", "GET", "/v1.57", "", "", 404, "page not found"},
 		{"a version that is no number", "GET", "/vx/info", "", "", 404, "page not found"},
 		{"too new", "GET", "/v1.99/info", "", "", 400,
-			"client version 1.99 is too new. Maximum supported API version is 1.56"},
+			"client version 1.99 is too new. Maximum supported API version is 1.57"},
 		{"too new by its first number", "GET", "/v2.0/info", "", "", 400,
-			"client version 2.0 is too new. Maximum supported API version is 1.56"},
+			"client version 2.0 is too new. Maximum supported API version is 1.57"},
 		{"too old", "GET", "/v1.23/info", "", "", 400,
 			"client version 1.23 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version"},
 		{"no version at all", "GET", "/v./info", "", "", 400, "client version . is too old."},
@@ -416,7 +416,7 @@ func TestPing(t *testing.T) {
 		for _, method := range []string{"GET", "HEAD"} {
 			w := request(t, swarmHandler(s), method, "/_ping", "", "")
 			h := w.Header()
-			if w.Code != 200 || h.Get("Swarm") != c.want || h.Get("Api-Version") != "1.56" ||
+			if w.Code != 200 || h.Get("Swarm") != c.want || h.Get("Api-Version") != "1.57" ||
 				h.Get("Ostype") != "linux" ||
 				h.Get("Docker-Experimental") != "false" || h.Get("Cache-Control") == "" ||
 				!strings.HasPrefix(h.Get("Server"), "Shoal/0.1.0") {

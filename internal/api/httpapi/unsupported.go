@@ -4,7 +4,7 @@ import (
 	"strings"
 )
 
-// unsupportedTable lists the routes of API 1.56 that Shoal does not implement, with what each would do.
+// unsupportedTable lists the routes of API 1.57 that Shoal does not implement, with what each would do.
 // docs/reference/unsupported.md gives the reasons.
 //
 // The error must contain "not supported": `docker inspect` tries one object type after another and moves on when it

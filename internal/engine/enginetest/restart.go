@@ -76,13 +76,13 @@ func testRestartEvents(s *suite) {
 			continue
 		}
 
-		got = append(got, strings.TrimSpace(e.Action+" "+e.Attributes["exitCode"]))
+		got = append(got, strings.TrimSpace(e.Action+" "+e.Attributes["exitCode"]+" "+e.Attributes["restarting"]))
 		if len(got) == 5 {
 			break
 		}
 	}
 
-	s.equal("events", got, []string{"create", "start", "die 5", "start", "die 5"})
+	s.equal("events", got, []string{"create", "start", "die 5 true", "start", "die 5"})
 	s.waitFor("exited", func() bool { return s.inspect(id).State.Status == container.StateExited })
 	s.start(id) // a user's start resets the count
 	s.waitFor("restarted again", func() bool {
@@ -185,14 +185,14 @@ func testUserRestart(s *suite) {
 	var got []string
 	for e := range ch {
 		if e.ID == id {
-			got = append(got, e.Action)
+			got = append(got, strings.TrimSpace(e.Action+" "+e.Attributes["restarting"]))
 			if e.Action == "destroy" {
 				break
 			}
 		}
 	}
 
-	want := []string{"create", "start", "kill", "die", "stop", "start", "restart", "kill", "die"}
+	want := []string{"create", "start", "kill", "die true", "stop", "start", "restart", "kill", "die"}
 	if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
 		s.Errorf("events %v; want %v and then stop and destroy in either order", got, want)
 	}

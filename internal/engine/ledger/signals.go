@@ -102,10 +102,15 @@ func ExitActions(c *Container) []Action {
 	if c.State.OOMKilled {
 		list = append(list, Action{Name: "oom"})
 	}
-	return append(list, Action{Name: "die", Attributes: map[string]string{
+
+	attributes := map[string]string{
 		"exitCode":     fmt.Sprint(c.State.ExitCode),
 		"execDuration": fmt.Sprint(int(c.State.FinishedAt.Sub(c.State.StartedAt).Seconds())),
-	}})
+	}
+	if c.State.Status == container.StateRestarting || c.State.Keep {
+		attributes["restarting"] = "true"
+	}
+	return append(list, Action{Name: "die", Attributes: attributes})
 }
 
 // RemoveRunningError returns the error for removing an active container without force.

@@ -173,7 +173,7 @@ func (l *Ledger) Restart(ctx context.Context, e engine.Containers, name string, 
 		return err
 	}
 
-	if c.HostConfig.AutoRemove && c.Running() {
+	if c.Running() {
 		updated := *c
 		updated.State.Keep = true
 		l.Put(&updated)

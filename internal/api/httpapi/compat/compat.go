@@ -17,7 +17,7 @@ type Version struct{ Major, Minor int }
 
 // The range of supported versions. Newest matches the API types in go.mod. Oldest is the first with Swarm mode.
 var (
-	Newest = Version{1, 56}
+	Newest = Version{1, 57}
 	Oldest = Version{1, 24}
 )
 

@@ -22,7 +22,7 @@ func TestVersions(t *testing.T) {
 
 func TestResponse(t *testing.T) {
 	for _, c := range []struct{ name, route, version, in, want string }{
-		{"the newest is untouched", "GET /info", "1.56", `{"Containerd":{}, "x": 1}`, `{"Containerd":{}, "x": 1}`},
+		{"the newest is untouched", "GET /info", "1.57", `{"Containerd":{}, "x": 1}`, `{"Containerd":{}, "x": 1}`},
 		{"a route without rules is untouched", "GET /nodes", "1.24", `[ ]`, `[ ]`},
 		{"a field that is new goes", "GET /info", "1.45", `{"Containerd":{},"RegistryConfig":{}}`,
 			`{"BridgeNfIp6tables":false,"BridgeNfIptables":false,"RegistryConfig":{"AllowNondistributableArtifactsCIDRs":null,"AllowNondistributableArtifactsHostnames":null}}`},
