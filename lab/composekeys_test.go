@@ -45,6 +45,8 @@ services:
     cpu_quota: 150000
     cpu_period: 200000
     device_cgroup_rules: ["c 1:11 w"]
+jobs:
+  greet: {image: busybox, command: echo the job ran, triggers: {manual: true}}
 volumes:
   conf: {driver_opts: {type: none, o: bind, device: ./conf}}
   archive: {external: true}
@@ -92,6 +94,7 @@ func TestComposeKeys(t *testing.T) {
 	compose("from the folder", "exec tool cat /conf/app.ini")
 
 	checkRunOptions(tl, command)
+	compose("the job ran", "run greet")
 
 	compose("1777\n1777", "exec tool stat -c %a /cache /logs")
 	compose("", "exec -u 0 tool touch /kept")

@@ -238,6 +238,7 @@ func (p *project) listDeclared(stack *compose.Stack, flag string) (names []strin
 		for _, s := range stack.Services {
 			names = append(names, p.shorten(s.Name))
 		}
+		names = slices.DeleteFunc(names, stack.Outline().IsJob)
 	case "images":
 		for _, s := range stack.Services {
 			names = append(names, cluster.ImageOf(&s))

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -68,6 +69,11 @@ func (p *project) prepareRun(ctx context.Context, flags *pflag.FlagSet, name str
 	all, err := p.listDeployed(ctx)
 	if err != nil {
 		return "", err
+	}
+
+	// The deploy reports errors in the files.
+	if outline, _ := compose.ReadOutline(p.files); outline.ForbidsManualRun(name) {
+		return "", fmt.Errorf("job %s runs only on its schedule: remove `manual: false` from its triggers", name)
 	}
 
 	opts, err := p.deployOptions([]string{name})

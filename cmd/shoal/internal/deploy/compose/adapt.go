@@ -119,6 +119,7 @@ func (a *adapter) adapt() {
 		return
 	}
 
+	a.convertJobs()
 	a.convertComposeSpec()
 	a.convertFolderVolumes()
 	a.convertPWDSources()

@@ -10,8 +10,6 @@ import (
 
 	"github.com/docker/cli/cli/compose/loader"
 	"github.com/docker/cli/cli/compose/types"
-
-	"shoal.dev/shoal/internal/cluster"
 )
 
 // ignoredKeys holds the consequence of ignoring a service's key, for those keys that have one.
@@ -151,16 +149,6 @@ func (a *adapter) checkDependencyKeys(dependency map[string]any, path ...string)
 			a.warnIgnored("a dependency's update does not restart this service", append(slices.Clip(path), key)...)
 		}
 	}
-}
-
-// checkJobs refuses the top-level jobs of a file.
-func (a *adapter) checkJobs(f map[string]any) {
-	if f["jobs"] != nil {
-		msg := "jobs is refused: make each a service with deploy.mode: replicated-job and, for a schedule, the label " +
-			cluster.LabelSchedule
-		a.record(finding{text: msg, fatal: true}, a.sources, "jobs")
-	}
-	delete(f, "jobs")
 }
 
 // checkObjectKeys warns about the keys of networks, volumes, secrets and configs that have no effect.

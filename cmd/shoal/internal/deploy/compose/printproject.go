@@ -37,6 +37,7 @@ func PrintProject(name string, opts Options, asJSON bool, out, warnings io.Write
 		doc[PermissionsKey] = a.spellPermissions()
 	}
 
+	separateJobs(doc)
 	if here, _ := os.Getwd(); here != a.dir {
 		fmt.Fprintf(warnings, "WARNING: relative paths in this output start at %s, so save it there\n", a.dir)
 	}

@@ -27,7 +27,6 @@ var composeOnlyKeys = []string{"attach", "develop", "pull_refresh_after"}
 // written for Compose, and the output of `docker compose config`, can be deployed.
 func (a *adapter) convertComposeSpec() {
 	for _, f := range a.files {
-		a.checkJobs(f)
 		a.checkObjectKeys(f)
 		a.takeIPv6(f)
 		a.takePools(f)

@@ -73,6 +73,7 @@ func parseFile(name string, text []byte) (sourceFile, *finding) {
 		return fail(top.Line, "top-level object must be a mapping")
 	}
 
+	moveJobs(resolveNode(s.root))
 	if err := s.decode(nodes); err != nil {
 		return fail(reportedLine(err), errorPrefix.ReplaceAllString(err.Error(), ""))
 	}
