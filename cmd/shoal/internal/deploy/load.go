@@ -231,7 +231,7 @@ func readFiles(ctx context.Context, s session, opts Options) (Options, deployed.
 		warnings = io.Discard
 	}
 
-	opts.Compose.Named = opts.Services
+	opts.Compose.Context, opts.Compose.Named = ctx, opts.Services
 	opts.Compose.DefersUnnamed = len(opts.Services) > 0
 	opts.Compose.MeansProjectPath = matchProjectPaths(ctx, s.cli, opts, before)
 	stack, err := compose.Load(opts.Stack, opts.Compose, warnings)

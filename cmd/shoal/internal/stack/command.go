@@ -390,7 +390,7 @@ func replaceConfig(sub *cobra.Command, dockerCLI command.Cli) {
 		}
 
 		opts := fileOptions(cmd.Flags(), dockerCLI)
-		opts.IsComposeMode = mode == compose.ModeCompose
+		opts.Context, opts.IsComposeMode = cmd.Context(), mode == compose.ModeCompose
 		return compose.PrintConfig(opts, dockerCLI.Out(), dockerCLI.Err())
 	}
 }

@@ -119,7 +119,7 @@ func (p *project) findFileOptions(ctx context.Context, mode compose.Mode) (compo
 
 	opts := deploy.Defaults(deploy.FromFolder)
 	files := p.files
-	files.Build, opts.Mode = opts.Compose.Build, mode
+	files.Context, files.Build, opts.Mode = ctx, opts.Compose.Build, mode
 	opts.Stack, opts.Compose, opts.IsQuiet = p.name, files, true
 
 	return deploy.FileOptions(ctx, p.cli, opts)

@@ -37,6 +37,7 @@ only warnings.`,
 				return err
 			}
 
+			opts.Context = cmd.Context()
 			opts.Profiles = append(opts.Profiles, profiles...)
 			opts.Edge = sync.OnceValue(func() *cluster.EdgeSpec { return edge.Settings(cmd.Context(), p.cli) })
 

@@ -51,6 +51,7 @@ type adapter struct {
 	order    map[string]listOrder // by service
 	former   bool
 
+	entries          entryIndex
 	findings         []finding
 	deferred         []finding // see deferred.go
 	variableFindings []variableFinding
@@ -96,6 +97,7 @@ func newDependency(service string) dependency {
 func newAdapter(opts Options, dir string) *adapter {
 	return &adapter{
 		inputs:       newInputLog(),
+		entries:      entryIndex{},
 		Options:      opts,
 		dir:          dir,
 		ownVariables: map[string]map[string]string{},

@@ -185,6 +185,12 @@ func (a *adapter) parseEnv(path, text string, vars map[string]string) (warning s
 	}
 
 	text = textfile.Decode([]byte(text))
+	for i, line := range strings.Split(text, "\n") {
+		if err := checkNesting(line); err != nil {
+			return "", fmt.Errorf("file %s, line %d: %w", path, i+1, err)
+		}
+	}
+
 	before := maps.Clone(vars)
 	restore := func() {
 		clear(vars)

@@ -130,7 +130,7 @@ func (a *adapter) locate(files []sourceFile, path []string) Position {
 	for _, s := range files {
 		node := s.root
 		for i, key := range path {
-			k, v := findEntry(node, key)
+			k, v := a.entries.find(node, key)
 			if v == nil {
 				break
 			}

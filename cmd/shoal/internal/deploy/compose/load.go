@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -51,6 +52,8 @@ type Options struct {
 	AllowsIdleRestrictions bool
 	// EnvFiles, if not nil, replaces the .env file. Later files override earlier ones.
 	EnvFiles []string
+	// Context, if set, ends the reading when it is canceled.
+	Context context.Context
 	// OnRead, if set, is told each path of this host that the result depends on, whether or not it exists.
 	OnRead func(path string)
 	// FindCommit, if set, returns the ID of the commit that a folder is a checkout of, or "".
@@ -86,14 +89,12 @@ func Load(name string, opts Options, w io.Writer) (*Stack, error) {
 // validate reads Compose files as the named stack, which is usable only if no finding is fatal. It returns an error
 // only if a file cannot be read.
 func validate(name string, opts Options) (*Stack, []finding, error) {
-	a, err := readFiles(opts)
+	var stack *Stack
+	a, err := readAndLoad(opts, func(a *adapter) { stack = a.buildStack(name) })
 	if err != nil {
 		return nil, nil, err
 	}
 
-	stack := a.buildStack(name)
-	a.checkDotEnv()
-	a.warnOfUnusedLocalValues()
 	if stack != nil {
 		a.deferFindings()
 	}
@@ -101,6 +102,31 @@ func validate(name string, opts Options) (*Stack, []finding, error) {
 		opts.OnMissingVariables(a.listMissingVariables())
 	}
 	return stack, a.sortedFindings(), nil
+}
+
+// readAndLoad reads the files and calls load. The parsers take no context, so when [Options.Context] ends, it returns at
+// once and leaves them to end with the process.
+func readAndLoad(opts Options, load func(*adapter)) (*adapter, error) {
+	var a *adapter
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		a, err = readFiles(opts)
+		if err == nil {
+			load(a)
+			a.checkDotEnv()
+			a.warnOfUnusedLocalValues()
+		}
+		done <- err
+	}()
+
+	ctx := cmp.Or(opts.Context, context.Background())
+	select {
+	case err := <-done:
+		return a, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
 }
 
 // buildStack converts the adapted files, less what it records as errors. It returns nil if they cannot be loaded.

@@ -16,18 +16,17 @@ import (
 )
 
 // loadForPrinting reads and checks Compose files. They need not be a complete stack.
-func loadForPrinting(opts Options, warnings io.Writer) (a *adapter, cfg *types.Config, err error) {
-	a, err = readFiles(opts)
+func loadForPrinting(opts Options, warnings io.Writer) (*adapter, *types.Config, error) {
+	var cfg *types.Config
+	a, err := readAndLoad(opts, func(a *adapter) {
+		a.collectFailures(func(loaded *types.Config) *failure {
+			cfg = loaded
+			return nil
+		})
+	})
 	if err != nil {
 		return nil, nil, err
 	}
-
-	a.collectFailures(func(loaded *types.Config) *failure {
-		cfg = loaded
-		return nil
-	})
-	a.checkDotEnv()
-	a.warnOfUnusedLocalValues()
 	return a, cfg, report(a.sortedFindings(), warnings)
 }
 

@@ -63,6 +63,10 @@ func (a *adapter) substitute(text string) (string, []finding) {
 		return text, nil
 	}
 
+	if err := checkNesting(text); err != nil {
+		return "", []finding{{text: err.Error(), fatal: true}}
+	}
+
 	missing := map[string]finding{}
 	marked := referenceForm.ReplaceAllStringFunc(text, func(ref string) string {
 		m := referenceForm.FindStringSubmatch(ref)
@@ -100,6 +104,35 @@ func (a *adapter) substitute(text string) (string, []finding) {
 		return ""
 	})
 	return out, found
+}
+
+// maxNesting limits the levels of ${A:-${B:-x}}. For each level, compose-go reads the whole text again.
+const maxNesting = 20
+
+// checkNesting returns an error if the references in text are nested too deeply.
+func checkNesting(text string) error {
+	var open []bool // for each open brace, whether it starts a reference
+	depth := 0
+	for i := 0; i < len(text); i++ {
+		switch rest := text[i:]; {
+		case strings.HasPrefix(rest, "$$"):
+			i++
+		case strings.HasPrefix(rest, "${"):
+			open, depth, i = append(open, true), depth+1, i+1
+		case rest[0] == '{':
+			open = append(open, false)
+		case rest[0] == '}' && len(open) > 0:
+			if open[len(open)-1] {
+				depth--
+			}
+			open = open[:len(open)-1]
+		}
+
+		if depth > maxNesting {
+			return fmt.Errorf("${...} is nested more than %d levels deep: use fewer defaults", maxNesting)
+		}
+	}
+	return nil
 }
 
 // applyTemplate substitutes with compose-go, and mends where that loses the end of a reference.

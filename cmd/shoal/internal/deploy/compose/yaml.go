@@ -143,6 +143,11 @@ func (s *sourceFile) decode(nodes []*yaml.Node) error {
 			}
 		}
 	}
+	for _, n := range nodes {
+		if err := splitLargeMapping(n); err != nil {
+			return err
+		}
+	}
 	if err := s.root.Decode(&s.dict); err != nil {
 		return err
 	}

@@ -1,7 +1,9 @@
 package compose
 
 import (
+	"fmt"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -62,6 +64,44 @@ func walkMapping(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) boo
 	return true
 }
 
+// maxMappingNodes is the number of keys and values above which a mapping is split.
+const maxMappingNodes = 200
+
+// splitLargeMapping rewrites a large mapping as a merge ("<<") of small ones, which means the same. The decoder compares
+// each key of a mapping with each other key, and would take seconds for 50,000 variables.
+func splitLargeMapping(n *yaml.Node) error {
+	if n.Kind != yaml.MappingNode || len(n.Content) <= maxMappingNodes {
+		return nil
+	}
+
+	var own, merged []*yaml.Node
+	lines := map[string]int{}
+	for pair := range slices.Chunk(n.Content, 2) {
+		key, value := pair[0], pair[1]
+		if line, isRepeated := lines[key.Value]; isRepeated {
+			return fmt.Errorf("yaml: line %d: mapping key %q already defined at line %d", key.Line, key.Value, line)
+		}
+		lines[key.Value] = key.Line
+
+		switch {
+		case key.Tag != "!!merge":
+			own = append(own, key, value)
+		case value.Kind == yaml.SequenceNode:
+			merged = value.Content
+		default:
+			merged = []*yaml.Node{value}
+		}
+	}
+
+	parts := &yaml.Node{Kind: yaml.SequenceNode}
+	for part := range slices.Chunk(own, maxMappingNodes) {
+		parts.Content = append(parts.Content, &yaml.Node{Kind: yaml.MappingNode, Content: part})
+	}
+	parts.Content = append(parts.Content, merged...) // an earlier part wins
+	n.Content = []*yaml.Node{{Kind: yaml.ScalarNode, Tag: "!!merge", Value: "<<"}, parts}
+	return nil
+}
+
 // findEntry returns the key and value nodes for key in a mapping. In a sequence, key is an index, an element's
 // text or the name in its NAME=value, and the element is returned as both. It returns nil, nil for no match.
 func findEntry(n *yaml.Node, key string) (k, v *yaml.Node) {
@@ -88,4 +128,25 @@ func findEntry(n *yaml.Node, key string) (k, v *yaml.Node) {
 	}
 
 	return nil, nil
+}
+
+// entryIndex holds the keys and values of mappings, so that a finding for each of many keys takes linear time.
+type entryIndex map[*yaml.Node]map[string][2]*yaml.Node
+
+// find is [findEntry] with an index.
+func (x entryIndex) find(n *yaml.Node, key string) (k, v *yaml.Node) {
+	n = resolveNode(n)
+	if n == nil || n.Kind != yaml.MappingNode {
+		return findEntry(n, key)
+	}
+
+	if x[n] == nil {
+		x[n] = map[string][2]*yaml.Node{}
+		for k, v := range mappingPairs(n) {
+			if _, isOverridden := x[n][k.Value]; !isOverridden {
+				x[n][k.Value] = [2]*yaml.Node{k, v}
+			}
+		}
+	}
+	return x[n][key][0], x[n][key][1]
 }
