@@ -93,7 +93,7 @@ func TestComposeKeys(t *testing.T) {
 	compose("old", "exec tool ls /archive")
 	compose("from the folder", "exec tool cat /conf/app.ini")
 
-	checkRunOptions(tl, command)
+	checkRunOptions(t, tl, command)
 	compose("the job ran", "run greet")
 
 	compose("1777\n1777", "exec tool stat -c %a /cache /logs")
@@ -123,7 +123,7 @@ func TestComposeKeys(t *testing.T) {
 }
 
 // checkRunOptions looks at the kernel's settings from inside the service monitor.
-func checkRunOptions(tl *testLab, compose []string) {
+func checkRunOptions(t *testing.T, tl *testLab, compose []string) {
 	const script = `cd /sys/fs/cgroup
 		echo shares $(cat cpu/cpu.shares 2>/dev/null || echo $(($(cat cpu.weight) * 2)))
 		echo quota $(cat cpu.max cpu/cpu.cfs_quota_us cpu/cpu.cfs_period_us 2>/dev/null)
@@ -138,7 +138,7 @@ func checkRunOptions(tl *testLab, compose []string) {
 		"shares 2\n", "quota 150000 200000", "list:\t0\n", "networks eth0 lo", "opened the device", hostIPC, "shoald",
 	} {
 		if !strings.Contains(got, want) {
-			tl.Errorf("got %s, want %q", got, want)
+			t.Errorf("got %s, want %q", got, want)
 		}
 	}
 

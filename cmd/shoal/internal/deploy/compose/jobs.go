@@ -30,7 +30,9 @@ func moveJobs(top *yaml.Node) {
 	}
 
 	scalar := func(text string) *yaml.Node {
-		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text, Line: jobsKey.Line}
+		n := &yaml.Node{Line: jobsKey.Line}
+		n.SetString(text)
+		return n
 	}
 
 	// The nodes are copied, because an alias elsewhere may refer to them.
