@@ -142,10 +142,11 @@ func MayUpgradeData(stack *cluster.Stack, serviceID string, before, after *swarm
 		compareProgram(stack, serviceID, before, &after.TaskTemplate) == cluster.NewCode
 }
 
-// HasOtherData reports whether the spec after writes to a volume or host folder that before lacks. before may be nil.
-func HasOtherData(before, after *swarm.ServiceSpec) bool {
-	return slices.ContainsFunc(listSources(after, cluster.HoldsData), func(source string) bool {
-		return before == nil || !slices.Contains(listSources(before, cluster.HoldsData), source)
+// ListOtherData returns the volumes and host folders to which the spec after writes, and that before lacks. before may
+// be nil.
+func ListOtherData(before, after *swarm.ServiceSpec) []string {
+	return slices.DeleteFunc(listSources(after, cluster.HoldsData), func(source string) bool {
+		return before != nil && slices.Contains(listSources(before, cluster.HoldsData), source)
 	})
 }
 

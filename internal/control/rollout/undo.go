@@ -12,12 +12,8 @@ import (
 	"shoal.dev/shoal/internal/control/dataverdict"
 	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/transition"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
-
-// maxNamedVariables keeps the reason of a failure within its limit.
-const maxNamedVariables = 20
 
 // UndoPlan is what follows the failure of a revision.
 type UndoPlan struct {
@@ -26,8 +22,8 @@ type UndoPlan struct {
 	Stayed []string
 	// Working names those of Stayed that stay because they work; see [View.listWorking].
 	Working []string
-	// Variables has a sentence for each service that has served with variables that go back.
-	Variables []string
+	// Effects has sentences on the services that have served with variables or data that they now lose.
+	Effects []string
 	// ChangedFiles holds some of the files that those services have changed.
 	ChangedFiles []string
 	// Obstacles explains what cannot go back by itself, where the cause is on a node or in a shared seeded volume.
@@ -164,9 +160,8 @@ func (v *View) planUndo(t *Trouble, bound map[string]string) (plan UndoPlan) {
 
 		back, kept := way.Spec(s)
 		plan.Changes = append(plan.Changes, &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: back})
-		if names := listChangedVariables(&s.Spec, back); c.Name != t.Service && len(names) > 0 && v.hasServed(c) {
-			plan.Variables = append(plan.Variables, fmt.Sprintf("In %s, the rollback also undoes the change of %s.",
-				c.Name, text.ListSome(names, maxNamedVariables)))
+		if c.Name != t.Service && v.hasServed(c) {
+			plan.Effects = append(plan.Effects, describeEffects(&s.Spec, back)...)
 		}
 		for _, restriction := range kept {
 			plan.KeptRestrictions = append(plan.KeptRestrictions, restriction+" of "+c.Name)

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/dataverdict"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -69,7 +71,7 @@ func (v *View) listMayStay(t *Trouble) (sound, reasons []*cluster.ServiceChange)
 		}
 
 		// An unchanged service fails if the database that it depends on has got an empty volume.
-		hasOtherData, broken := dataverdict.HasOtherData(c.Before, c.Spec), v.services[t.Service]
+		hasOtherData, broken := len(dataverdict.ListOtherData(c.Before, c.Spec)) > 0, v.services[t.Service]
 		if hasOtherData && failed == nil && broken != nil && broken.DependsOn(c.Name) {
 			continue
 		}
@@ -110,6 +112,22 @@ func (v *View) hasServed(c *cluster.ServiceChange) bool {
 func hasOneCopyOfCode(c, failed *cluster.ServiceChange) bool {
 	return failed != nil && failed.Before != nil &&
 		dataverdict.FindContestedVolume(&c.Spec.TaskTemplate, &failed.Before.TaskTemplate) != ""
+}
+
+// maxNamed keeps the reason of a failure within its limit.
+const maxNamed = 20
+
+// describeEffects returns sentences on what a service that has served loses when it goes back to an earlier spec.
+func describeEffects(served, back *swarm.ServiceSpec) (sentences []string) {
+	if sources := dataverdict.ListOtherData(back, served); len(sources) > 0 {
+		sentences = append(sentences, fmt.Sprintf("What %s has written meanwhile stays in %s, which it no longer mounts.",
+			served.Name, text.ListSome(sources, maxNamed)))
+	}
+	if names := listChangedVariables(served, back); len(names) > 0 {
+		sentences = append(sentences, fmt.Sprintf("In %s, the rollback also undoes the change of %s.",
+			served.Name, text.ListSome(names, maxNamed)))
+	}
+	return sentences
 }
 
 // listChangedVariables returns the sorted names of the environment variables in which two specs differ.

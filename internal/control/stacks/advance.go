@@ -351,7 +351,7 @@ func (d draft) stop(stack *cluster.Stack, view *rollout.View, t *rollout.Trouble
 
 	undo := view.Undo(t)
 	blocked := d.storeLocksBeforeUndo(stack.ID, undo.Changes)
-	reason := strings.Join(slices.Concat([]string{t.Reason}, undo.Obstacles, blocked, undo.Variables), "\n")
+	reason := strings.Join(slices.Concat([]string{t.Reason}, undo.Obstacles, blocked, undo.Effects), "\n")
 	d.withdraw(stack, func(s *cluster.Service) bool { return s.Spec.Name == t.Service })
 	for _, s := range d.snapshot().StackServices(stack.ID) {
 		if s.Held != nil {
