@@ -42,7 +42,7 @@ func (f *Folder) Answer(ctx context.Context, q filelist.Query) (state filelist.S
 	}
 
 	for _, name := range q.Lists {
-		entries, err := f.list(ctx, name, q.IsOfSetAside)
+		entries, err := f.listTree(ctx, name, q.IsOfSetAside)
 		if err != nil {
 			return state, err
 		}
@@ -55,8 +55,8 @@ func (f *Folder) Answer(ctx context.Context, q filelist.Query) (state filelist.S
 	return state, err
 }
 
-// list returns the entries at and below a path, or the latest versions of those that were set aside.
-func (f *Folder) list(ctx context.Context, name string, isOfSetAside bool) ([]filelist.Entry, error) {
+// listTree returns the entries at and below a path, or the latest versions of those that were set aside.
+func (f *Folder) listTree(ctx context.Context, name string, isOfSetAside bool) ([]filelist.Entry, error) {
 	if err := f.checkPath(name); err != nil {
 		return nil, err
 	}
