@@ -86,23 +86,66 @@ func NeedsVerdict(snap *store.Snapshot, t *cluster.Task) bool {
 	return exists && svc.FollowsData(snap.Swarm())
 }
 
-// findSharedAnchor returns the anchor of a folder that a task mounts and another stack writes to, or nil. Any other
-// node would give the task an empty folder. A constraint that excludes the anchor's node asks for that.
-func (m *Map) findSharedAnchor(t *cluster.Task) *cluster.Volume {
+// addSharedAnchors adds to a task's volumes the anchors of the folders that it mounts and other stacks use. Any other
+// node would give the task an empty folder. A constraint that excludes an anchor's node asks for that.
+func (m *Map) addSharedAnchors(t *cluster.Task, chosen []*cluster.Volume) []*cluster.Volume {
 	for _, folder := range listCreatedFolders(t) {
-		for _, name := range slices.Sorted(maps.Keys(m.byName)) {
-			if !cluster.AnchorOverlaps(name, folder) || slices.Contains(Names(t), name) {
-				continue
-			}
+		anchors := m.listAnchors(t, folder)
+		isThere := func(v *cluster.Volume) bool { return v.Home == chosen[0].Home }
 
-			for _, v := range m.byName[name] {
-				if home, isMember := m.snap.Node(v.Home); HoldsData(v) && (!isMember || Suits(home, m.serviceOf(t))) {
-					return v
-				}
+		// A slot that has run with the folder beside its other data has its own, or one that all nodes share.
+		isSettled := len(chosen) > 0 && (slices.ContainsFunc(anchors, isThere) || m.hasRunWith(t, folder))
+		if len(anchors) > 0 && !isSettled {
+			chosen = append(chosen, anchors[0])
+		}
+	}
+	return chosen
+}
+
+// listAnchors returns the anchors that overlap a folder, on nodes that suit a task. Readers have no anchor, so the
+// first writer of a folder gets a new one on a node where the folder is read.
+func (m *Map) listAnchors(t *cluster.Task, folder string) (anchors []*cluster.Volume) {
+	suits := func(nodeID string) bool {
+		node, isMember := m.snap.Node(nodeID)
+		return !isMember || Suits(node, m.serviceOf(t))
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(m.byName)) {
+		for _, v := range m.byName[name] {
+			if cluster.AnchorOverlaps(name, folder) && HoldsData(v) && suits(v.Home) {
+				anchors = append(anchors, v)
+			}
+		}
+	}
+
+	own := cluster.AnchorName(t.Labels[cluster.LabelStack], folder)
+	if len(anchors) > 0 || !slices.Contains(Names(t), own) {
+		return anchors
+	}
+
+	isOverlapping := func(other string) bool { return cluster.AnchorOverlaps(own, other) }
+	for s := range store.List[*cluster.Service](m.snap) {
+		if !slices.ContainsFunc(listCreatedFolders(NextTask(s, 1)), isOverlapping) || !s.FollowsData(m.snap.Swarm()) {
+			continue
+		}
+
+		for reader := range m.snap.TasksByService(s.ID) {
+			if IsLive(reader) && HasRun(reader) && IsUp(m.snap, reader.NodeID) && suits(reader.NodeID) {
+				return []*cluster.Volume{{Name: own, Home: reader.NodeID, Epoch: 1}}
 			}
 		}
 	}
 	return nil
+}
+
+// hasRunWith reports whether an earlier task of a task's slot has run with a host folder.
+func (m *Map) hasRunWith(t *cluster.Task, folder string) bool {
+	for earlier := range m.snap.TasksInSlot(t.ServiceID, t.DataSlot()) {
+		if HasRun(earlier) && slices.Contains(listCreatedFolders(earlier), folder) {
+			return true
+		}
+	}
+	return false
 }
 
 // placeNewAnchors gives those of a task's anchors that have no home the nodes on which its stack has last written to

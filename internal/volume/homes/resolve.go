@@ -49,12 +49,13 @@ func (m *Map) Resolve(t *cluster.Task) Verdict {
 		verdict.Wait = cmp.Or(verdict.Wait, m.describeChoice(t, name))
 	}
 
-	anchor := m.findFormerAnchor(t, verdict.Volumes)
-	if anchor == nil && len(verdict.Volumes) == 0 {
-		anchor = m.findSharedAnchor(t)
+	own := len(verdict.Volumes)
+	if v := m.findFormerAnchor(t, verdict.Volumes); v != nil {
+		verdict.Volumes = append(verdict.Volumes, v)
 	}
-	if anchor != nil {
-		verdict.Volumes = append(verdict.Volumes, anchor)
+
+	verdict.Volumes = m.addSharedAnchors(t, verdict.Volumes)
+	for _, anchor := range verdict.Volumes[own:] {
 		if mustLeave(m.snap, m.serviceOf(t), anchor.Home) {
 			verdict.Leaving = append(verdict.Leaving, anchor)
 		}

@@ -1,6 +1,7 @@
 package volume_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/moby/moby/api/types/mount"
@@ -132,6 +133,29 @@ func TestAnotherStackFindsAHostFolder(t *testing.T) {
 		})
 	}
 
+	t.Run("where only a reader has been", func(t *testing.T) {
+		f := newFixture(t, "a", "b", "c")
+		f.deploy("player", 1, binds("/srv/media"), inOtherStack, constraint("node.id==c"))
+		f.deploy("db", 1, mounts(cluster.AnchorName("shop", "/srv/media")), binds("/srv/media"), composed)
+		f.wantOn("db", "c")
+	})
+	t.Run("unless two folders are on two nodes", func(t *testing.T) {
+		f := newWritten(t)
+		f.deploy("films", 1, mounts(cluster.AnchorName("shop", "/films")), composed, constraint("node.id==c"))
+		f.deploy("player", 1, binds("/srv/media"), binds("/films"), inOtherStack)
+		f.wantWaiting("player", 1, "its data is on two nodes")
+	})
+	t.Run("and brings its own volume along", func(t *testing.T) {
+		f := newWritten(t)
+		f.deploy("player", 1, mounts("settings"), inOtherStack)
+		f.wantOn("player", "b")
+		f.update("player", binds("/srv/media"))
+
+		moves := func(v *cluster.Volume) bool { return v.Name == "settings" && v.Moving != nil && v.Moving.To == "a" }
+		if !slices.ContainsFunc(f.volumes(), moves) {
+			t.Errorf("got no move of settings to a; player is on %q", f.places("player"))
+		}
+	})
 	t.Run("on a drained node", func(t *testing.T) {
 		f := newWritten(t)
 		f.setAvailability("a", swarm.NodeAvailabilityDrain)
