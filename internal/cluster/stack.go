@@ -301,6 +301,8 @@ type Outcome struct {
 	NoCheckpoint string `json:",omitempty"`
 	// WasLive means that all its services have run. A rollback looks for such a revision.
 	WasLive bool `json:",omitempty"`
+	// WasTakenDown means that `compose down` has removed its services since, so no failed deploy can leave it running.
+	WasTakenDown bool `json:",omitempty"`
 	// LiveAt is when it went live, in swarm time, and Changed names the services that it gave a new template. Only the
 	// latest revision keeps them.
 	LiveAt  time.Time `json:"LiveAt,omitzero"`

@@ -45,7 +45,7 @@ type View struct {
 	changes  map[string]*cluster.ServiceChange
 	services map[string]*cluster.Service
 	verdicts map[string]status.Verdict
-	// hasFallback means that a revision of the stack has been live, so there is something to go back to.
+	// hasFallback means that a revision has been live since the stack was last down, so there is one to go back to.
 	hasFallback bool
 	// isDormant means that a service is asleep, or on its way there or back.
 	isDormant bool
@@ -68,7 +68,9 @@ func Look(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	for _, c := range v.rollout.Changes {
 		v.changes[c.Name] = c
 	}
-	v.hasFallback = slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool { return o.WasLive })
+	v.hasFallback = slices.ContainsFunc(stack.Outcomes, func(o cluster.Outcome) bool {
+		return o.WasLive && !o.WasTakenDown
+	})
 
 	patience := status.Patience{Since: now.Add(-status.RecentTime), Exits: status.DeployExits}
 	if stack.IsRollingOut() {

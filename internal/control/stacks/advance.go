@@ -139,7 +139,7 @@ func (d draft) advanceServices(ctx context.Context, stack *cluster.Stack, view *
 		return true
 	case view.State() == cluster.RevisionLive:
 		d.recordChangedServices(stack)
-		o.State, o.WasLive, stack.Rollout = cluster.RevisionLive, true, nil
+		o.State, o.WasLive, o.WasTakenDown, stack.Rollout = cluster.RevisionLive, true, false, nil
 		o.Stayed, o.Working, o.Connected, stack.RemovedSpecs = nil, nil, nil, nil
 	default:
 		o.State = view.State()

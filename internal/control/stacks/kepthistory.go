@@ -28,6 +28,10 @@ func (d draft) keepHistory(ctx context.Context, name string) error {
 		States:       stack.States,
 		RemovedSpecs: stack.RemovedSpecs,
 	}
+	for i := range stack.KeptHistory.Outcomes {
+		stack.KeptHistory.Outcomes[i].WasTakenDown = true
+	}
+
 	stack.Outcomes = nil
 	d.put(func(tx *store.Tx) { putStack(tx, stack) })
 	return nil
