@@ -1,7 +1,7 @@
 package volume_test
 
 import (
-	"slices"
+	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/mount"
@@ -145,15 +145,15 @@ func TestAnotherStackFindsAHostFolder(t *testing.T) {
 		f.deploy("player", 1, binds("/srv/media"), binds("/films"), inOtherStack)
 		f.wantWaiting("player", 1, "its data is on two nodes")
 	})
-	t.Run("and brings its own volume along", func(t *testing.T) {
+	t.Run("and its own volume is elsewhere", func(t *testing.T) {
 		f := newWritten(t)
 		f.deploy("player", 1, mounts("settings"), inOtherStack)
 		f.wantOn("player", "b")
 		f.update("player", binds("/srv/media"))
 
-		moves := func(v *cluster.Volume) bool { return v.Name == "settings" && v.Moving != nil && v.Moving.To == "a" }
-		if !slices.ContainsFunc(f.volumes(), moves) {
-			t.Errorf("got no move of settings to a; player is on %q", f.places("player"))
+		status := plantest.Get[*cluster.Service](f.Swarm, "player").UpdateStatus
+		if status == nil || !strings.Contains(status.Message, "its data is on two nodes") {
+			t.Errorf("got the update %+v, want one that waits for a move", status)
 		}
 	})
 	t.Run("on a drained node", func(t *testing.T) {
