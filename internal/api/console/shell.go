@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"golang.org/x/net/websocket"
 
@@ -164,7 +165,11 @@ func (s *Server) authorizeShell(ctx context.Context, taskID string) (string, err
 // Announce has the leader check the fence for ctx's person and write an audit entry, at a path such as
 // [shoalapi.PathTaskShell].
 func Announce(ctx context.Context, api http.Handler, path string) error {
-	return engineClient{api}.do(ctx, http.MethodPost, path, nil, nil)
+	err := engineClient{api}.do(ctx, http.MethodPost, path, nil, nil)
+	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Status == http.StatusForbidden {
+		return errdefs.ErrPermissionDenied.WithMessage(err.Error()) // a caller outside the console knows no wire.Error
+	}
+	return err
 }
 
 // forwardInput passes on keys and size changes until the page is gone.

@@ -88,7 +88,7 @@ func List(snap *store.Snapshot, reader roles.Person, q cluster.AuditQuery) []*cl
 		if len(entries) >= cmp.Or(q.Limit, defaultLimit) {
 			break
 		}
-		if matches(q, a) && reader.May(actionToSee(a.Object), a.Stack) {
+		if matches(q, a) && reader.May(actionToSee(a), a.Stack) {
 			entries = append(entries, a)
 		}
 	}
@@ -106,9 +106,12 @@ func isNamed(who, name string) bool {
 	return strings.EqualFold(name, who) || strings.HasPrefix(who, cluster.CIPrefix) && strings.EqualFold(name, grant)
 }
 
-func actionToSee(k cluster.Kind) roles.Action {
-	if slices.Contains([]cluster.Kind{cluster.KindAccount, cluster.KindSession, cluster.KindConsole}, k) {
+func actionToSee(a *cluster.Audit) roles.Action {
+	switch {
+	case slices.Contains([]cluster.Kind{cluster.KindAccount, cluster.KindSession, cluster.KindConsole}, a.Object):
 		return roles.Administer
+	case a.Object == cluster.KindVolume && (a.Action == "read" || a.Action == "write"): // the entry names a file
+		return roles.Deploy
 	}
 	return roles.See
 }

@@ -2,12 +2,15 @@ package stacks_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/roles"
 )
 
 func TestAnOperatorReachesOnlyTheFoldersOfTheirStack(t *testing.T) {
@@ -33,6 +36,14 @@ func TestAnOperatorReachesOnlyTheFoldersOfTheirStack(t *testing.T) {
 		err := w.AllowFolderUse(w.vera, c.stack, shoalapi.FolderUse{Volume: c.volume, NodeID: "unknown", Action: c.action})
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s of %s: got %v, want %q", c.action, c.volume, err, c.want)
+		}
+	}
+
+	for grant, want := range map[cluster.Grant]bool{"operator:shop": true, "viewer:shop": false} {
+		reader := roles.Person{Name: "reader", Grants: []cluster.Grant{grant}}
+		entries := audit.List(w.store.Snapshot(), reader, cluster.AuditQuery{})
+		if got := slices.ContainsFunc(entries, func(a *cluster.Audit) bool { return a.Action == "write" }); got != want {
+			t.Errorf("%s sees which file was written: got %t, want %t", grant, got, want)
 		}
 	}
 }
