@@ -172,9 +172,10 @@ func (u *stackUser) expandVariable(name string) string {
 		history, _ := u.run("stack", "history", stackName) // without the entry, the step fails
 		kind := strings.ToLower(strings.TrimPrefix(name, "$NEWEST_"))
 		return regexp.MustCompile(kind + `-[\w-]+`).FindString(history)
-	case "$OLDEST_CHECKPOINT":
+	case "$FORMER_CHECKPOINT":
 		history, _ := u.run("stack", "history", stackName)
-		return regexp.MustCompile(`checkpoint-\w+`).FindString(history[max(0, strings.LastIndex(history, "checkpoint-")):])
+		name, _, _ := strings.Cut(regexp.MustCompile(`checkpoint-.* before the stack was`).FindString(history), " ")
+		return name
 	case "$FILES":
 		u.writeFile("soon.html", []byte(maintenanceText))
 		u.writeFile("scrub", []byte("sleep 1s"))
