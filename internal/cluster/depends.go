@@ -16,6 +16,11 @@ const labelDependsOn = "shoal.depends-on"
 // service. It stands for `restart: true` in depends_on.
 const LabelRestartsWith = "shoal.restarts-with"
 
+// RestartsWith returns the names in a spec's [LabelRestartsWith].
+func RestartsWith(spec *swarm.ServiceSpec) []string {
+	return strings.Fields(strings.ReplaceAll(spec.Labels[LabelRestartsWith], ",", " "))
+}
+
 // The conditions of a dependency.
 const (
 	ServiceStarted   = "service_started"                // its tasks have been started

@@ -3,7 +3,6 @@ package operation
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -95,14 +94,14 @@ func (g *graph) findStoppedDependencies(services []*cluster.Service) serviceSet 
 // one stays stopped: nobody has named it, and its profile may be inactive.
 func (g *graph) addRestartedDependents(restarting serviceSet) {
 	isRestarting := func(name string) bool {
-		dependency := g.find(strings.TrimSpace(name))
+		dependency := g.find(name)
 		return dependency != nil && restarting[dependency.ID]
 	}
 
 	for hasGrown := true; hasGrown; {
 		hasGrown = false
 		for _, s := range g.services {
-			follows := slices.ContainsFunc(strings.Split(s.Spec.Labels[cluster.LabelRestartsWith], ","), isRestarting)
+			follows := slices.ContainsFunc(cluster.RestartsWith(&s.Spec), isRestarting)
 			if follows && !restarting[s.ID] && !cluster.IsJob(&s.Spec) && !cluster.IsStopped(&s.Spec) {
 				restarting[s.ID], hasGrown = true, true
 			}

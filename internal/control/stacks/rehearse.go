@@ -230,7 +230,8 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.Rollout, c *cluster.ServiceChange) error {
 	snap, action := d.snapshot(), "create service"
 	c.Spec.TaskTemplate.ForceUpdate = 0
-	if old, ok := findInStack(snap, sub.stack, c.Name); ok {
+	old, exists := findInStack(snap, sub.stack, c.Name)
+	if exists {
 		action, c.ID = "update service", old.ID
 
 		// Before the builds, placeholders stand for images and mounts. They are no change of an admin-only service, which
@@ -249,7 +250,8 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 
 		// A service that a failed revision has not reached may have that revision's files all the same.
 		isRollback := sub.cause == transition.StackRollback
-		if isRollback && rollout.CanRefill(snap, old) && dataverdict.FindReseededVolume(snap, old) != "" {
+		hasOtherFiles := isRollback && rollout.CanRefill(snap, old) && dataverdict.FindReseededVolume(snap, old) != ""
+		if hasOtherFiles || sub.restartsWithDependency(c.Spec) {
 			cluster.RequestRestart(&c.Spec.TaskTemplate)
 		}
 
@@ -272,6 +274,10 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 	sub.reportEach(check.ServiceSetting, warnings)
 
 	s, _ := d.snapshot().ServiceByName(c.Name)
+	if exists && !cluster.SameContainer(&old.Spec.TaskTemplate, &s.Spec.TaskTemplate) {
+		sub.recreated = append(sub.recreated, c.Name)
+	}
+
 	hasReplicas := s.Spec.Mode.Replicated == nil || s.Replicas() > 0
 	c.Spec = cluster.CloneSpec(&s.Spec)
 	c.HasCanaries = hasReplicas && s.AwaitsPromotion()
@@ -279,6 +285,13 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 		len(cluster.HooksOf(&s.Spec.TaskTemplate, cluster.LabelPreStart)) > 0
 	r.Changes = append(r.Changes, c)
 	return nil
+}
+
+// restartsWithDependency reports whether a service has `restart: true` for a dependency that gets new containers.
+func (s *submission) restartsWithDependency(spec *swarm.ServiceSpec) bool {
+	isRecreated := func(name string) bool { return slices.Contains(s.recreated, s.stack+"_"+name) }
+	isRunning := cluster.IsComposeMode(spec.Labels) && !cluster.IsJob(spec) && !cluster.IsStopped(spec)
+	return isRunning && slices.ContainsFunc(cluster.RestartsWith(spec), isRecreated)
 }
 
 // recreates reports whether the user wants new containers for a service, even if its spec stays.

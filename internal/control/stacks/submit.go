@@ -42,6 +42,8 @@ type submission struct {
 	restoreNotes []string
 	// leftovers names the stack's services that it neither updates nor removes.
 	leftovers []string
+	// recreated names the services that have got new containers in the rehearsal so far.
+	recreated []string
 	// abandoned names the services of failed revisions that it removes, even without Prune.
 	abandoned []string
 	// carried is what it leaves in place of failed revisions.

@@ -145,7 +145,8 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 // checkDependencyKeys warns about the keys of the dependency at path that have no effect.
 func (a *adapter) checkDependencyKeys(dependency map[string]any, path ...string) {
 	for key, v := range dependency {
-		if key != "condition" && key != "required" && v != false {
+		isObeyed := key == "condition" || key == "required" || (key == "restart" && a.IsComposeMode)
+		if !isObeyed && v != false {
 			a.warnIgnored("a dependency's update does not restart this service", append(slices.Clip(path), key)...)
 		}
 	}
