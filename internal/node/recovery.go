@@ -159,8 +159,9 @@ func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 				call = m.callerFor(successor) // managers of the old epoch would renew it as a manager
 			}
 
-			// Run outside this membership, because changeRole stops it and waits for it.
-			n.spawn(func(ctx context.Context) error {
+			// Run outside this membership, because changeRole stops it and waits for it. The calls still end with it,
+			// or --force-new-cluster would wait for a dial to a dead manager.
+			n.spawn(func(context.Context) error {
 				defer m.changingRole.Store(false)
 
 				err := n.changeRole(ctx, m, swarm.NodeRoleWorker, call)
