@@ -60,7 +60,8 @@ func ParseRunOptions(labels map[string]string) (RunOptions, error) {
 	case o.CPUShares < 0:
 		return o, invalidArgument("invalid CPU shares (%d): value must be a positive integer", o.CPUShares)
 	case o.CPUPeriod != 0 && (o.CPUPeriod < 1000 || o.CPUPeriod > 1000000):
-		return o, invalidArgument("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
+		return o, invalidArgument(
+			"CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
 	case o.CPUQuota > 0 && o.CPUQuota < 1000:
 		return o, invalidArgument("CPU cfs quota can not be less than 1ms (i.e. 1000)")
 	case !cpuList.MatchString(o.CPUSet):

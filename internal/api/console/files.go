@@ -74,7 +74,8 @@ func (s *Server) serveFileListing(w http.ResponseWriter, r *http.Request) error 
 
 	// The page can still lead to the other versions if this one's node is down.
 	listing := f.Listing
-	page, err := f.fetchPage(r.Context(), url.Values{"filter": r.URL.Query()["filter"], "offset": r.URL.Query()["offset"]})
+	params := url.Values{"filter": r.URL.Query()["filter"], "offset": r.URL.Query()["offset"]}
+	page, err := f.fetchPage(r.Context(), params)
 	switch {
 	case err != nil && toWireError(err).Status == http.StatusForbidden:
 		return err
@@ -199,7 +200,8 @@ func (s *Server) serveUpload(w http.ResponseWriter, r *http.Request) error {
 		return invalidArgument("checkpoints and set-aside data are read-only: change the live volume")
 	}
 
-	body, err := f.send(r.Context(), shoalapi.PathFolderWrite, url.Values{"replaces": r.URL.Query()["replaces"]}, r.Body)
+	params := url.Values{"replaces": r.URL.Query()["replaces"]}
+	body, err := f.send(r.Context(), shoalapi.PathFolderWrite, params, r.Body)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,8 @@ func (a *api) folderRoutes() []route {
 	onLeader := requireBackend(a.Stacks != nil, "stacks")
 	name := textParam("volume", "The folder's volume").required()
 	bare := boolParam("bare", "Shows the volume from its top, as for a named volume")
-	checkpoint := textParam("checkpoint", "The IDs of the volume and of a checkpoint to read, with a slash between them")
+	checkpoint := textParam("checkpoint",
+		"The IDs of the volume and of a checkpoint to read, with a slash between them")
 	file := textParam("path", "The path in the volume")
 	return []route{
 		post(shoalapi.PathFolderState, onNode(a.inspectFolder)).onThisNode().readOnly().withTimeout(folderTimeout).
@@ -168,7 +169,8 @@ func (a *api) findBrowsed(c *call) (engine.Folder, error) {
 		f.CheckpointDir = a.Keeper.FindCheckpoint(volumeID, id)
 	}
 	if f.CheckpointDir == "" {
-		return f, errdefs.ErrNotFound.WithMessage(fmt.Sprintf("volume %s has no checkpoint %q on this node", f.Volume, id))
+		return f, errdefs.ErrNotFound.WithMessage(
+			fmt.Sprintf("volume %s has no checkpoint %q on this node", f.Volume, id))
 	}
 	return f, nil
 }

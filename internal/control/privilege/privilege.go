@@ -103,7 +103,8 @@ func ofTemplate(t *swarm.TaskSpec, hasAccess bool) (all []Privilege) {
 
 func ofRunOptions(o cluster.RunOptions) (all []Privilege) {
 	if o.PID != "" {
-		all = append(all, Privilege{Kind: HostNamespace, Text: "the host's processes (pid: host)", CanLeadOutside: true})
+		const text = "the host's processes (pid: host)"
+		all = append(all, Privilege{Kind: HostNamespace, Text: text, CanLeadOutside: true})
 	}
 	if o.IPC != "" { // the host's /dev/shm may have sockets
 		all = append(all, Privilege{Kind: HostNamespace, Text: "the host's memory (ipc: host)", CanLeadOutside: true})

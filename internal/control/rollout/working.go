@@ -120,7 +120,8 @@ const maxNamed = 20
 // describeEffects returns sentences on what a service that has served loses when it goes back to an earlier spec.
 func describeEffects(served, back *swarm.ServiceSpec) (sentences []string) {
 	if sources := dataverdict.ListOtherData(back, served); len(sources) > 0 {
-		sentences = append(sentences, fmt.Sprintf("What %s has written meanwhile stays in %s, which it no longer mounts.",
+		sentences = append(sentences, fmt.Sprintf(
+			"What %s has written meanwhile stays in %s, which it no longer mounts.",
 			served.Name, text.ListSome(sources, maxNamed)))
 	}
 	if names := listChangedVariables(served, back); len(names) > 0 {

@@ -242,7 +242,8 @@ func (f *Folder) Save(ctx context.Context, e filelist.Entry, expected filelist.C
 
 		isOpen := isOpenForWriting(old)
 		if content, _ := hashFile(ctx, old); isOpen || content != present.Content {
-			return fmt.Errorf("%q was saved while a container wrote to it: the volume has that version at %q", e.Path, kept)
+			return fmt.Errorf("%q was saved while a container wrote to it: the volume has that version at %q",
+				e.Path, kept)
 		}
 		f.removeOwn(kept)
 	}

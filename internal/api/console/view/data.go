@@ -43,7 +43,8 @@ func (r Reader) Volumes() *wire.Volumes {
 	for _, status := range view.Volumes(r.Records, homes.List(r.Records, r.Now)) {
 		v, _ := store.Get[*cluster.Volume](r.Records, status.ID)
 		_, stack := v.Subject()
-		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack, CanBrowse: r.Person.May(roles.Deploy, stack)}
+		canBrowse := r.Person.May(roles.Deploy, stack)
+		out.Volumes[v.ID] = wire.VolumeRow{VolumeStatus: status, Stack: stack, CanBrowse: canBrowse}
 	}
 
 	out.Can = r.Allowed("", "back-up-volume", "restore-volume", "remove-aside")

@@ -163,8 +163,8 @@ func (a *adapter) convertSchedule(name string, entry any) {
 			a.setLabel(name, cluster.LabelDeadline, missedFireDeadlines[value])
 		case key == "concurrency" && value == cluster.ConcurrencyForbid, strings.HasPrefix(key, "x-"):
 		default:
-			a.refuseInJob(name, strconv.Quote(value)+" is refused: a schedule has cron, timezone, concurrency: forbid, "+
-				"and missed_fires: one or skip", "triggers", "schedule", "0", key)
+			a.refuseInJob(name, strconv.Quote(value)+" is refused: a schedule has cron, timezone, "+
+				"concurrency: forbid, and missed_fires: one or skip", "triggers", "schedule", "0", key)
 		}
 	}
 }

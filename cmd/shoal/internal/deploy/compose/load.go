@@ -52,7 +52,7 @@ type Options struct {
 	AllowsIdleRestrictions bool
 	// EnvFiles, if not nil, replaces the .env file. Later files override earlier ones.
 	EnvFiles []string
-	// Context, if set, ends the reading when it is canceled.
+	// Context, if set, stops the loading of the files when it is canceled.
 	Context context.Context
 	// OnRead, if set, is told each path of this host that the result depends on, whether or not it exists.
 	OnRead func(path string)
@@ -104,8 +104,8 @@ func validate(name string, opts Options) (*Stack, []finding, error) {
 	return stack, a.sortedFindings(), nil
 }
 
-// readAndLoad reads the files and calls load. The parsers take no context, so when [Options.Context] ends, it returns at
-// once and leaves them to end with the process.
+// readAndLoad reads the files and calls load. The parsers take no context, so when [Options.Context] ends, it returns
+// at once and leaves them to end with the process.
 func readAndLoad(opts Options, load func(*adapter)) (*adapter, error) {
 	var a *adapter
 	done := make(chan error, 1)

@@ -36,7 +36,8 @@ func (a *adapter) convertNetworkMode(name string) {
 	}
 
 	if (mode != "host" && !isBridge) || a.hasKey(name, "networks") {
-		a.warnIgnored("write host, bridge, none or service:NAME, or use only `networks`", "services", name, "network_mode")
+		a.warnIgnored("write host, bridge, none or service:NAME, or use only `networks`",
+			"services", name, "network_mode")
 		return
 	}
 

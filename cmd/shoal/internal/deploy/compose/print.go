@@ -30,8 +30,8 @@ func loadForPrinting(opts Options, warnings io.Writer) (*adapter, *types.Config,
 	return a, cfg, report(a.sortedFindings(), warnings)
 }
 
-// PrintConfig writes the merged files in the form of `docker stack config`, with Shoal's labels in place of the keys that
-// Docker's client lacks.
+// PrintConfig writes the merged files in the form of `docker stack config`, with Shoal's labels in place of the keys
+// that Docker's client lacks.
 func PrintConfig(opts Options, out, warnings io.Writer) error {
 	a, cfg, err := loadForPrinting(opts, warnings)
 	if err != nil {

@@ -67,8 +67,8 @@ func walkMapping(n *yaml.Node, depth int, yield func(*yaml.Node, *yaml.Node) boo
 // maxMappingNodes is the number of keys and values above which a mapping is split.
 const maxMappingNodes = 200
 
-// splitLargeMapping rewrites a large mapping as a merge ("<<") of small ones, which means the same. The decoder compares
-// each key of a mapping with each other key, and would take seconds for 50,000 variables.
+// splitLargeMapping rewrites a large mapping as a merge ("<<") of small ones, which means the same. The decoder
+// compares each key of a mapping with each other key, and would take seconds for 50,000 variables.
 func splitLargeMapping(n *yaml.Node) error {
 	if n.Kind != yaml.MappingNode || len(n.Content) <= maxMappingNodes {
 		return nil
