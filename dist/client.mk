@@ -1,4 +1,4 @@
-# The client with the daemon for the servers, from any system that has Go (ADR 45).
+# The client with the daemon for the servers, from any system that has Go.
 
 CLIENT  ?= $(HOST_TARGET)
 SERVERS ?= amd64 arm64

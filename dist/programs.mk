@@ -1,4 +1,4 @@
-# The programs of others that a release carries beside shoald (ADR 45). After changing a version, run make licenses.
+# The programs of others that a release carries beside shoald. After changing a version, run make licenses.
 
 RUNC   = github.com/opencontainers/runc@v1.5.4
 RESTIC = 0.18.0

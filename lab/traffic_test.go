@@ -160,7 +160,7 @@ func TestUpdatesLoseNothing(t *testing.T) {
 	tl.changeACrowdedService()
 }
 
-// crowdedStack gives node 2 enough containers on a network to apply drains in batches (ADR 20), and node 3 too few.
+// crowdedStack gives node 2 enough containers on a network to apply drains in batches, and node 3 too few.
 // Web publishes no port, whose backends would go at once. It thus needs a health check, or it gets connections before
 // it listens.
 const crowdedStack = `

@@ -22,7 +22,7 @@ const (
 )
 
 // assessments are the pages that name an advisory as open, or explain why it does not apply.
-var assessments = []string{"SECURITY.md", "docs/internals/adr/0045-carried-programs.md"}
+var assessments = []string{"SECURITY.md", "docs/internals/design/releases.md"}
 
 // versionFiles hold the versions of a release and of `make client`.
 var versionFiles = []string{"dist/programs.mk", "dist/fetch/pins"}

@@ -15,7 +15,7 @@ import (
 )
 
 // This file watches what a task does during its start: whether a task that is not ready has come to a standstill, and
-// whether a running one is still loading. See ADR 114 and ADR 145.
+// whether a running one is still loading. See docs/internals/design/readiness.md.
 
 const (
 	sampleInterval = time.Second

@@ -11,7 +11,8 @@ import (
 	"shoal.dev/shoal/internal/network"
 )
 
-// This file tells the leader whether this node's containers use a service that may sleep. See ADR 142.
+// This file tells the leader whether this node's containers use a service that may sleep.
+// See docs/internals/design/sleep.md.
 
 const (
 	// callScanInterval is how often open connections are looked at. While a stack waits for their end, or they wait for

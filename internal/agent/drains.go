@@ -10,7 +10,7 @@ import (
 )
 
 // Taking a backend away costs one transaction in every container on its network, and so does taking many. The pause
-// between two such rounds grows with the containers, so that a burst of stops takes few rounds; see ADR 20.
+// between two such rounds grows with the containers, so that a burst of stops takes few rounds.
 const (
 	drainPausePerContainer = 10 * time.Millisecond
 	maxDrainPause          = 300 * time.Millisecond // a tenth of the time that managers wait for a node

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/network/sockets"
 )
 
-// This file keeps the stop of a container from failing requests. See ADR 144.
+// This file keeps the stop of a container from failing requests. See docs/internals/design/readiness.md.
 
 const (
 	// maxFirstRequestTime is how long the stop signal waits for the first answer on a connection.

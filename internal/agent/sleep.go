@@ -18,7 +18,8 @@ import (
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
-// This file tells the leader whether the services that may sleep are in use on this node. See ADR 126.
+// This file tells the leader whether the services that may sleep are in use on this node.
+// See docs/internals/design/sleep.md.
 
 const (
 	// workingCPUShare is the part of one CPU above which a task keeps its stack awake. A health check every few seconds

@@ -13,7 +13,7 @@ import (
 )
 
 // A sleeping replica has two containers. The stopped one has its files and its log. The prepared one is empty, and
-// gets them as it starts, which discards whatever was written to it. See ADR 141.
+// gets them as it starts, which discards whatever was written to it.
 
 // findOwner returns the runner whose container c is, or nil. The label alone proves nothing, because an image that was
 // committed from a task passes it on.

@@ -13,7 +13,7 @@ import (
 )
 
 // This file finds work that uses no CPU, in the services that may sleep: the output of a worker, which is a task that
-// listens on no port, a server's steady output, and detached execs. See ADR 143.
+// listens on no port, a server's steady output, and detached execs. See docs/internals/design/sleep.md.
 
 // maxStrayBytes is how much an idle container may receive in one round, as multicasts from its bridge.
 const maxStrayBytes = 2 << 10

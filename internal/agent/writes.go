@@ -17,7 +17,7 @@ import (
 )
 
 // What becomes of a failed release depends on what its tasks have done to the data. This file gathers that evidence.
-// Whatever it cannot prove counts as changed. See ADR 115 and ADR 139.
+// Whatever it cannot prove counts as changed.
 
 const (
 	// scanTimeout bounds the scan of all volumes of a task. The report of a crash waits for it.

@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 )
 
-// Service labels that request host access that Docker denies to services, and the swarm label that permits them; see
-// ADR 4.
+// Service labels that request host access that Docker denies to services, and the swarm label that permits them.
+// See docs/internals/design/authorization.md.
 const (
 	LabelPrivileged      = "shoal.privileged"       // a boolean
 	LabelDevices         = "shoal.devices"          // HOST[:CONTAINER[:PERMISSIONS]], separated by commas

@@ -7,7 +7,7 @@ import (
 )
 
 // This file has what the inputs of a deploy remember of their authors, so that an operator's input does not take
-// effect with an admin's rights. See ADR 112.
+// effect with an admin's rights. See docs/internals/design/authorization.md.
 
 // InputAuthor says who has written an input of deploys: a revision's files, a secret, a config or an image.
 type InputAuthor struct {

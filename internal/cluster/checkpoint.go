@@ -23,7 +23,7 @@ func DeletesCheckpoints(label string) bool {
 }
 
 // Checkpoint is a copy of a volume that its primary node takes before a deploy changes any service. It is lost with
-// that node, so it is no backup. See ADR 106.
+// that node, so it is no backup.
 type Checkpoint struct {
 	// ID is shared by the checkpoints that one deploy takes of a stack's volumes.
 	ID    string
@@ -49,8 +49,7 @@ type Checkpoint struct {
 	// to go at the limit of their number.
 	IsForSettings bool `json:",omitempty"`
 	// BeforeStartOf is the ID of a service if this is a start copy, and no restore point. The node completes such a copy
-	// between the end of the service's old task and the start of its new one. It lasts only as long as its rollout. See
-	// ADR 121.
+	// between the end of the service's old task and the start of its new one. It lasts only as long as its rollout.
 	BeforeStartOf string `json:",omitempty"`
 
 	// IsTaken is set once all volumes have their copies. The deploy then goes on, so no node may take the copy again.
@@ -95,7 +94,7 @@ func (c Checkpoint) AsDeleted(cause string) DeletedCheckpoint {
 }
 
 // StackState is what a stack ran when its data was copied or set aside, as far as that differs from its last live
-// revision: after changes by hand, rotations, and what failed revisions have left. See ADR 117.
+// revision: after changes by hand, rotations, and what failed revisions have left.
 type StackState struct {
 	// ID is a hash of the rest, so restore points with equal states share one.
 	ID string

@@ -7,7 +7,7 @@ import (
 )
 
 // DataMark says which migrations a volume's data has seen, or which migrations a revision's code needs. Marks are
-// ordered by time, because revision numbers start again after `stack rm`. The zero value means unknown. See ADR 105.
+// ordered by time, because revision numbers start again after `stack rm`. The zero value means unknown.
 type DataMark struct {
 	// Revision is the number of the revision that ran the last migration, and At is when that migration succeeded. If
 	// Revision is 0, only the age of the data is known, and At is the time of its last write.

@@ -83,7 +83,7 @@ type Borrower struct {
 }
 
 // RemovedGuard is a service that was removed outside a deploy, and whose checked routes would fall to wider ones. The
-// edge responds with 503 there instead; see ADR 151.
+// edge responds with 503 there instead.
 type RemovedGuard struct {
 	Service FormerService
 	Stack   string `json:",omitempty"`
@@ -99,7 +99,7 @@ type ClosedRoute struct {
 }
 
 // ClosedRouter is a router that has lost its load balancer, and would get another stack's of that name without that
-// stack's checks. The edge responds with 503 instead; see ADR 151.
+// stack's checks. The edge responds with 503 instead.
 type ClosedRouter struct {
 	// Service is the name of the service with the router, and Definer of the one that had the load balancer.
 	Service, Router, Balancer, Definer string

@@ -12,7 +12,7 @@ import (
 )
 
 // A ./ path that a container can write to, and each path in it, is a lasting folder: a part of a volume. The project's
-// files for it reach the node as a delivery, which is an image that the task mounts. See ADR 79.
+// files for it reach the node as a delivery, which is an image that the task mounts.
 
 // LabelFill on a mount's volume is the target of the volume's first [FolderDelivery], and begins those of the others.
 const LabelFill = "shoal.fill"

@@ -14,7 +14,7 @@ import (
 )
 
 // LabelHostPaths on a container lists the grants, with commas, under which it mounts host paths. A policy sets it. The
-// node mounts these paths nosuid and nodev, and follows no symbolic link to them. See ADR 150.
+// node mounts these paths nosuid and nodev, and follows no symbolic link to them.
 const LabelHostPaths = "shoal.host-paths"
 
 // TimeZoneFiles lists the host's files that anybody may mount read-only.

@@ -13,7 +13,7 @@ import (
 )
 
 // Compose starts the same container again where a swarm creates a new task. In the compatibility mode "compose", a new
-// task therefore takes over the host name and the container's files of the previous task in its slot. See ADR 91.
+// task therefore takes over the host name and the container's files of the previous task in its slot.
 
 // HostnameLength is the length of a lasting host name, which looks like a container's short ID.
 const HostnameLength = 12

@@ -6,7 +6,7 @@ import (
 )
 
 // ImageVariable is a variable that has chosen an image of a revision, as in app:${TAG}. It belongs to that release, so
-// it gets this value again when the stack goes back. See ADR 138.
+// it gets this value again when the stack goes back.
 type ImageVariable struct {
 	VariableID
 	Value    string            `json:",omitempty"`

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
-// KindLocks holds the stored locks of one stack. See ADR 151.
+// KindLocks holds the stored locks of one stack.
 const KindLocks Kind = "locks"
 
 // AnyLockHolder is the ID of the [Locks] whose unlocked addresses hold for every stack and service.

@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// KindMaintenance is the maintenance of a stack's routes. See ADR 128.
+// KindMaintenance is the maintenance of a stack's routes.
 const KindMaintenance Kind = "maintenance"
 
 // The defaults and bounds of a [MaintenanceSpec].

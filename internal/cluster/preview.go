@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// The records of previews. See ADR 82.
+// The records of previews.
 const (
 	KindPreviewRules Kind = "preview-rules"
 	KindPreview      Kind = "preview"

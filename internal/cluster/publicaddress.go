@@ -8,7 +8,7 @@ import (
 )
 
 // LabelPublicAddress is a swarm label with the address that a cloud provider routes to the swarm. It only changes
-// advice. Every restore drops it. See ADR 158.
+// advice. Every restore drops it.
 const LabelPublicAddress = "shoal.public-address"
 
 // PublicAddress is where visitors reach a swarm, whichever servers it has. At most one field is set.

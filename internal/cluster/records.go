@@ -189,13 +189,13 @@ type Task struct {
 	KeepsData bool `json:",omitempty"`
 	IsPatient bool `json:",omitempty"`
 	// Resumes marks a task that continues a replica after its sleep. Besides the Files of the earlier container, it
-	// gets that container's image, anonymous volumes and log. See ADR 141.
+	// gets that container's image, anonymous volumes and log.
 	Resumes bool `json:",omitempty"`
 
 	// The flags stand together, which saves padding in every task.
 
 	// TakesVIP makes the service's virtual addresses the task's own, so that a replica keeps its addresses. Such tasks
-	// have one slot, and never run at the same time. See ADR 92.
+	// have one slot, and never run at the same time.
 	TakesVIP bool `json:",omitempty"`
 	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed
 	// image, whose entry point may be migrating data.

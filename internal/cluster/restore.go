@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// Restore tells how far a swarm has come back from a backup place. See ADR 80.
+// Restore tells how far a swarm has come back from a backup place.
 type Restore struct {
 	RestorePlan
 	Step RestoreStep
@@ -31,7 +31,7 @@ type RestorePlan struct {
 	HostKey string `json:",omitempty"`
 	// At is the time that the user has chosen, or zero for the newest backups.
 	At time.Time `json:"At,omitzero"`
-	// Drill means that the old swarm lives on, and that this one must touch nothing outside its machines. See ADR 81.
+	// Drill means that the old swarm lives on, and that this one must touch nothing outside its machines.
 	Drill bool `json:",omitempty"`
 	// Generation becomes that of all places.
 	Generation int64

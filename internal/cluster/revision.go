@@ -25,7 +25,7 @@ type Revision struct {
 	Variables *VariableUse `json:",omitempty"`
 	// Services holds the result of [PortableSpec] for each service, by name.
 	Services map[string]swarm.ServiceSpec
-	// ParsedBySpec names the services whose files were read by the Compose specification; see ADR 34.
+	// ParsedBySpec names the services whose files were read by the Compose specification.
 	ParsedBySpec []string `json:"Corrected,omitempty"`
 	// FollowsFailure means that the revision before this one did not go live. Before 0.4.0 nothing else records that.
 	FollowsFailure bool `json:",omitempty"`

@@ -11,7 +11,7 @@ const (
 	SetAsideByRollback      SetAsideCause = "rollback"       // the start copy of a failed revision
 )
 
-// SetAsideData records why the data of a [FormerHome] was replaced, and what ran with it. See ADR 137.
+// SetAsideData records why the data of a [FormerHome] was replaced, and what ran with it.
 type SetAsideData struct {
 	Cause SetAsideCause
 	// Revision, RevisionID and State are as in a [Checkpoint]. They are zero if the volume's stack has no revisions.

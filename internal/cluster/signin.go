@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 )
 
-// LabelSignIn puts the console's sign-in before all routes to a service. See ADR 129.
+// LabelSignIn puts the console's sign-in before all routes to a service.
 const LabelSignIn = "shoal.http.sign-in"
 
 // RequiresSignIn reports whether a service's labels ask for the team's sign-in.

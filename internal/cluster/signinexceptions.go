@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 )
 
-// The exceptions to [LabelSignIn]. See ADR 153.
+// The exceptions to [LabelSignIn].
 const (
 	// LabelSignInOpen lists the paths that need no sign-in.
 	LabelSignInOpen = "shoal.http.sign-in.open"

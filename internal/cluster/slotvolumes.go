@@ -14,7 +14,7 @@ import (
 )
 
 // A slot volume is what the reading "compose" makes of an anonymous volume, or of an image's VOLUME: a volume that is
-// named after its service, slot and path, such as shop_db.1.var.lib.mysql. See ADR 77.
+// named after its service, slot and path, such as shop_db.1.var.lib.mysql.
 
 const slotInName = ".{{.Task.Slot}}."
 

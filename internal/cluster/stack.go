@@ -14,7 +14,7 @@ import (
 const KindStack Kind = "stack"
 
 // Stack holds what became of a stack's revisions, and how far the latest has come. Its ID is the stack's name. Each
-// submission and each advance writes it together with the services, so two of them never mix. See ADR 76.
+// submission and each advance writes it together with the services, so two of them never mix.
 type Stack struct {
 	ID string
 	swarm.Meta
@@ -37,7 +37,7 @@ type Stack struct {
 	States   []StackState  `json:",omitempty"`
 	Replaced *ReplacedData `json:",omitempty"`
 	// HandRestrictions holds what people had closed by hand in services that were removed since. For it, the record
-	// outlasts the stack's revisions; see ADR 152.
+	// outlasts the stack's revisions.
 	HandRestrictions []HandRestriction `json:",omitempty"`
 	// LoopbackPorts and Former are from version 0.7.0. The upgrade turns them into [Locks].
 	LoopbackPorts []LoopbackPort  `json:",omitempty"`

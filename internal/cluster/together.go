@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// These settings give a stack what its services take for granted on one host. See ADR 78.
+// These settings give a stack what its services take for granted on one host.
 const (
 	// LabelTogether makes companions of a stack's services that have the same value: all their tasks run on one node.
 	LabelTogether = "shoal.together"

@@ -3,7 +3,7 @@ package cluster
 import "github.com/moby/moby/api/types/swarm"
 
 // A running task gets new connections for as long as it is meant to run. This file has the exceptions: bad health,
-// and two that its node asks for while it stops the container. See ADR 144.
+// and two that its node asks for while it stops the container.
 
 // StopPhase is what a node reports about the stop of a task's container. Most stops need no report.
 type StopPhase string

@@ -31,7 +31,7 @@ const (
 )
 
 // Variables is the record of a stack's stored variables. It can exist before the stack's first deploy, and outlives
-// `stack rm`. No node receives it. See ADR 89.
+// `stack rm`. No node receives it.
 type Variables struct {
 	swarm.Meta
 	StateVersion uint64 `json:",omitempty"`

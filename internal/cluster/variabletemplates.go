@@ -10,7 +10,7 @@ import (
 // referenceOverhead is what a reference, and each of its files, counts towards [MaxVariablesSize] besides its text.
 const referenceOverhead = 8
 
-// VariableTemplate is a value as its env file wrote it, with references to other variables. See ADR 111.
+// VariableTemplate is a value as its env file wrote it, with references to other variables.
 type VariableTemplate struct {
 	// Text has Compose's syntax, as in postgres://app:${DB_PASSWORD}@db/app. A plain $ is written $$.
 	Text string

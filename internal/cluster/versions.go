@@ -32,7 +32,7 @@ const (
 // LabelStack is the label in which Docker stores the stack name on every object of a stack.
 const LabelStack = "com.docker.stack.namespace"
 
-// Versioned holds the version information of a secret or config; see ADR 7.
+// Versioned holds the version information of a secret or config.
 type Versioned struct {
 	// Number counts the versions under this name; 0 means 1.
 	Number uint64 `json:",omitempty"`

@@ -6,7 +6,7 @@ import "time"
 const MaxChangedFiles = 3
 
 // Writes is what a node has found changed in a task's writable volumes since the task's start. A node looks only if
-// [Readiness.ReportsWrites] is set. See ADR 115.
+// [Readiness.ReportsWrites] is set.
 type Writes struct {
 	// Volumes holds the sources, as the task's spec has them, of the mounts in which something has changed. It also has
 	// those that the node could not scan.

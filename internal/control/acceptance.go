@@ -22,7 +22,8 @@ import (
 )
 
 // This file has the rule for operators' inputs: while a stack has one that no admin has accepted, a request may do only
-// what an operator's could. Nothing traces an input's influence, since any list of paths misses one. See ADR 149.
+// what an operator's could. Nothing traces an input's influence, since any list of paths misses one.
+// See docs/internals/design/authorization.md.
 
 // OperatorInput is an input that no admin has accepted, and that stands in the way of a request.
 type OperatorInput struct {

@@ -22,7 +22,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// This file applies package exposure to requests, and words its verdict. See ADR 151.
+// This file applies package exposure to requests, and words its verdict. See docs/internals/design/safety-checks.md.
 
 // ChangesExposure reports whether two specs of a service, of which either may be nil, differ in who can reach it or in
 // what it can reach.

@@ -16,7 +16,7 @@ import (
 )
 
 // This file has who wrote a secret, a config or an image, and finds those that an operator has chosen for an admin-only
-// service. See ADR 112.
+// service. See docs/internals/design/authorization.md.
 
 // NewInputAuthor returns the author of what the person in ctx writes.
 func NewInputAuthor(ctx context.Context, snap *store.Snapshot) *cluster.InputAuthor {

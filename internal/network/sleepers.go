@@ -9,7 +9,7 @@ import (
 )
 
 // This file lets a connection wait for a service that sleeps. A caller of such a service is a container on one of its
-// networks that does not sleep with it. See ADR 142.
+// networks that does not sleep with it. See docs/internals/design/sleep.md.
 
 // Sleeper is a service that may sleep, on a network on which it has a possible caller.
 type Sleeper struct {

@@ -12,7 +12,7 @@ import (
 
 // The successive tasks of a replica with [cluster.Task.TakesVIP] all have their service's VIP in their records. This
 // file decides which of them gets the endpoint, and when the address is a VIP again. Nodes see only ordinary endpoints
-// and VIPs, so they may be of any version. See ADR 92.
+// and VIPs, so they may be of any version.
 
 // addressUse is what a task does with its address. Of the tasks with one address, the lowest value gets the endpoint.
 type addressUse int

@@ -212,7 +212,7 @@ func (m *member) installCertificate(key []byte, resp *rpc.RenewResponse) (swarm.
 
 // renewFromReplica signs this manager's certificate with the CA key in its own replica. It is the last resort,
 // because managers with expired certificates cannot reach each other; see
-// docs/internals/adr/0005-certificates-and-their-root.md.
+// docs/internals/design/node-certificates.md.
 func (m *member) renewFromReplica() (swarm.NodeRole, error) {
 	m.renewMu.Lock()
 	defer m.renewMu.Unlock()

@@ -4,7 +4,7 @@
 // shoal-cloud, so that the client links no SDK. A [Swarm] reaches the servers over SSH.
 //
 // The account is the only state. Each command first compares the account with the swarm's nodes, and takes only the
-// steps that are missing, so running an interrupted command again finishes it (ADR 131).
+// steps that are missing, so running an interrupted command again finishes it.
 package cloud
 
 import (

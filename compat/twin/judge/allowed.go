@@ -28,7 +28,8 @@ func (a *Allowance) HoldsIn(swarm bool) bool { return (swarm && a.InSwarm) || (!
 // So every later step is compared as strictly as in any other history.
 const DefaultRestart = "unless-stopped"
 
-// Allowed is the list of allowed differences. It is closed: a new entry takes a decision record, like ADR 160.
+// Allowed is the list of allowed differences. It is closed: a new entry needs a row with its reason in
+// docs/internals/design/generated-tests.md.
 var Allowed = []*Allowance{
 	{
 		Topic:     "A server without `restart`, after a crash or a reboot",

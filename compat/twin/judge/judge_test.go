@@ -3,7 +3,6 @@ package judge
 import (
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -164,21 +163,17 @@ func TestNothingExcusesALossAnOpeningOrARepetition(t *testing.T) {
 	}
 }
 
-// TestTheListIsClosed fails for a new entry, which takes a decision record. Entries may go at any time.
+// TestTheListIsClosed fails for an entry whose reason the design note does not give. Entries may go at any time.
 func TestTheListIsClosed(t *testing.T) {
-	var decided string
-	records, _ := filepath.Glob("../../../docs/internals/adr/*.md")
-	for _, file := range records {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		decided += string(text)
+	const note = "../../../docs/internals/design/generated-tests.md"
+	reasons, err := os.ReadFile(note)
+	if err != nil {
+		t.Fatal(err)
 	}
 
 	for _, a := range Allowed {
-		if !strings.Contains(decided, "\n| "+a.Topic+" |") {
-			t.Errorf("no decision record has a row for %q, with the reason why Shoal may differ", a.Topic)
+		if !strings.Contains(string(reasons), "\n| "+a.Topic+" |") {
+			t.Errorf("%s has no row for %q, with the reason why Shoal may differ", note, a.Topic)
 		}
 	}
 }

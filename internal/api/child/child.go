@@ -1,5 +1,5 @@
 // Package child runs the client as the daemon's child, for stacks that follow Git and for the console. The client has
-// the only Compose reader, which would cost every idle daemon memory; see ADR 21. [shoalapi.ChildCommand] describes
+// the only Compose reader, which would cost every idle daemon memory. [shoalapi.ChildCommand] describes
 // their conversation.
 package child
 

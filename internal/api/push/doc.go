@@ -1,5 +1,5 @@
 // Package push serves /v2/ of the OCI distribution specification to the operators of stacks, and makes what they push
-// images of the swarm. It has no catalog, and deletes nothing. See ADR 59.
+// images of the swarm. It has no catalog, and deletes nothing. See docs/internals/design/images.md.
 //
 // The repository shop/web belongs to the stack shop, and is swarm.alt/shop/web in the records. All requests for one
 // stack go to one manager, its home, which the caller chooses. Blobs are in that manager's content store, beside those

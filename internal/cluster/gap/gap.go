@@ -1,5 +1,6 @@
 // Package gap describes a planned gap: the time in which a service has no ready task because Shoal is replacing the
-// last one. New connections and requests wait through it instead of being refused. See ADR 113.
+// last one. New connections and requests wait through it instead of being refused.
+// See docs/internals/design/readiness.md.
 //
 // The service planner opens and closes a gap. Each node counts its length from the moment that it learns of it, so no
 // two clocks are compared, and the waiting ends even if the managers are gone.

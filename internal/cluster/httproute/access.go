@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// The paths of the team's sign-in. See ADR 129.
+// The paths of the team's sign-in.
 const (
 	// SignInPath is served by the edge. Without a code it sends the browser to the console, and with one it sets the
 	// site's cookie.

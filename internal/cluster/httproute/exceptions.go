@@ -9,7 +9,7 @@ import (
 )
 
 // This file has the two exceptions to a sign-in. Both are sorted lists with commas between their items, so that an
-// [Access] stays comparable. See ADR 153.
+// [Access] stays comparable. See docs/internals/design/authentication.md.
 
 // maxListBytes bounds each list, since every route of the service has a copy.
 const maxListBytes = 2048

@@ -27,7 +27,7 @@ const (
 )
 
 // Visitors is what happens to a request or a connection when Shoal has stopped the last ready task. The service's gap
-// says how long it waits, and whether it does in the stack's compatibility mode (ADR 113).
+// says how long it waits, and whether it does in the stack's compatibility mode.
 type Visitors string
 
 // The values of [Visitors].

@@ -1,6 +1,6 @@
 // Package intent says what a service should be doing now, why, and until when that is planned. A service can lack its
 // tasks for many reasons, and most of them are no failure. Whoever must tell the two apart asks [Of], and reads its own
-// column of the table in effects.go. See ADR 140.
+// column of the table in effects.go. See docs/internals/design/rollouts.md.
 //
 // The package is pure and stores nothing. It does not say whether the tasks work: package status adds that.
 //

@@ -1,7 +1,8 @@
 // Package mask hides a stack's stored values and secrets in free text, such as an error or a line of a build's output.
 //
 // Each output has one mask, where the text enters it: the reports of tasks, the outcomes of revisions, alerts, a node's
-// log, the log of a Git deployment, and what a deploy prints into a CI log. See ADR 122.
+// log, the log of a Git deployment, and what a deploy prints into a CI log.
+// See docs/internals/design/variables-and-secrets.md.
 package mask
 
 import (

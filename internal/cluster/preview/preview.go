@@ -1,7 +1,8 @@
 // Package preview derives the services of a preview from services that were written for production. It is pure.
 //
 // The manager applies [Derive] to each revision of a preview, and refuses any other write that [Narrow] would change.
-// The client calls Derive too, because its builds and configs need the preview's host names. See ADR 96.
+// The client calls Derive too, because its builds and configs need the preview's host names.
+// See docs/internals/design/git-and-previews.md.
 package preview
 
 import (

@@ -88,7 +88,7 @@ type FollowOutput struct {
 	Text    string
 }
 
-// A manager runs `shoal stack ChildCommand` to reach Git (ADR 58), and to change a stack for the console (ADR 21).
+// A manager runs `shoal stack ChildCommand` to reach Git, and to change a stack for the console.
 // It writes a [ChildJob] to its standard input, and reads a line with a [ChildReport] for each step from ChildReports.
 // The child ends when its input does.
 const (

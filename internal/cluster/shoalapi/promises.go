@@ -1,6 +1,6 @@
 package shoalapi
 
-// Promise is one of the three things that Shoal does for a release without being asked. See ADR 148.
+// Promise is one of the three things that Shoal does for a release without being asked.
 type Promise string
 
 // The values of [Promise].

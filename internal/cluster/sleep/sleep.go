@@ -1,5 +1,6 @@
 // Package sleep describes services that stop while they are not in use, and start again for the next request. It has
-// the state that the leader stores, what the edge learns of it, and what nodes report. See ADR 126.
+// the state that the leader stores, what the edge learns of it, and what nodes report.
+// See docs/internals/design/sleep.md.
 //
 //	awake ──> settling ──> asleep ──> waking ──> awake
 //	             │                       └─────> backing up ──> settling, or awake

@@ -11,7 +11,8 @@
 // An automatic image update makes a revision, and so is no change by hand either.
 //
 // [Find] lists the changes, and [Apply] keeps some of them by the table in rules.go. A revision records the specs
-// without what was kept, so a change by hand stays one until a command undoes it. See ADR 110.
+// without what was kept, so a change by hand stays one until a command undoes it.
+// See docs/internals/design/safety-checks.md.
 package byhand
 
 import (

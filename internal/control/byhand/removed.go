@@ -22,7 +22,7 @@ var partsByName = map[string]cluster.ExposurePart{
 	"egress": cluster.PartEgress,
 }
 
-// Kept is a restriction by hand that has outlasted its service. See ADR 152.
+// Kept is a restriction by hand that has outlasted its service.
 type Kept cluster.HandRestriction
 
 // ListKept returns the restrictions that must outlast a service's removal. changes is the result of [Find].

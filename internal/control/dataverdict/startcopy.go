@@ -12,7 +12,7 @@ import (
 )
 
 // This file has the second row. If nobody can have seen what a failed program has written, its volumes get their start
-// copies, which show them as the old task has left them. See ADR 121.
+// copies, which show them as the old task has left them. See docs/internals/design/rollbacks.md.
 
 // StartCopy is one service's copy of its volumes from just before its new program started.
 type StartCopy struct {

@@ -9,7 +9,7 @@
 //
 // Tasks with nothing but [cluster.NewSettings] are the exception to the last row: their code goes back too. The undo of
 // a rollout, a service's failure action, the heirs of renamed services and the plan of the next deploy all ask [Judge].
-// The advice after a failure rests on [Summarize]. See ADR 139.
+// The advice after a failure rests on [Summarize]. See docs/internals/design/rollbacks.md.
 package dataverdict
 
 import (

@@ -1,5 +1,6 @@
 // Package derive keeps a preview from being more open than its parent. It is pure. It gives package preview the bounds
-// that only a manager knows, and adds the settings of the merged policies. See ADR 96.
+// that only a manager knows, and adds the settings of the merged policies.
+// See docs/internals/design/git-and-previews.md.
 package derive
 
 import (

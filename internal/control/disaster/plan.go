@@ -6,7 +6,7 @@
 //     and the plan.
 //  4. The planner reconcile/restore carries the plan out, and [DescribeRestore] tells how far it is.
 //
-// See ADR 80.
+// See docs/internals/design/backups.md.
 package disaster
 
 import (

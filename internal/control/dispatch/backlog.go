@@ -9,7 +9,7 @@ import (
 )
 
 // When a manager starts or dies, thousands of nodes may ask for a session at once. They queue for their complete
-// frames, and the leader does not take their silence for death while it has signs of such a backlog (ADR 70).
+// frames, and the leader does not take their silence for death while it has signs of such a backlog.
 const (
 	// maxOpeningSessions limits the sessions that have not had their first frame. Further agents retry.
 	maxOpeningSessions = 10_000

@@ -9,7 +9,7 @@ import (
 )
 
 // A manager is deaf while it is not given the CPU, or keeps connections waiting. That time does not count as any
-// node's silence (ADR 70).
+// node's silence.
 const (
 	// hearingCheckInterval is how often a manager checks itself.
 	hearingCheckInterval = time.Second

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// managerLossTime returns how long workers may take to leave a manager that is lost without a reset (ADR 70).
+// managerLossTime returns how long workers may take to leave a manager that is lost without a reset.
 func managerLossTime(period time.Duration) time.Duration {
 	const (
 		linkTimeout   = 5 * time.Second // ends the session with a silent manager

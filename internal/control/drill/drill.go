@@ -1,5 +1,5 @@
 // Package drill says what a copy of a living swarm may keep and run. It lists what is allowed, so whatever is added to
-// Shoal stays out of a drill until somebody has thought about it. See ADR 81.
+// Shoal stays out of a drill until somebody has thought about it. See docs/internals/design/backups.md.
 package drill
 
 import (

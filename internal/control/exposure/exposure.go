@@ -2,7 +2,7 @@
 //
 // A live check is a lock. [Judge] finds what a change would open, and returns the locks that must be stored because the
 // services may no longer show them. The edge's table blocks what passes all the same. [CompareSpecs] and
-// [KeepLockedPorts] give a way back the checks that it needs. See ADR 151.
+// [KeepLockedPorts] give a way back the checks that it needs. See docs/internals/design/safety-checks.md.
 package exposure
 
 import (

@@ -3,7 +3,8 @@
 // [End] ends what only an admin's role has justified, and what nothing else depends on: unused one-time join tokens and
 // open invitations. It runs in every transaction of a person, so no route can forget it. [Describe] lists those, and
 // everything that Shoal leaves to the user because ending it could lock out the swarm or break a pipeline. Sessions end
-// with their account, and Git deployments and rollouts check their author's role by themselves. See ADR 155.
+// with their account, and Git deployments and rollouts check their author's role by themselves.
+// See docs/internals/design/authentication.md.
 package holdings
 
 import (

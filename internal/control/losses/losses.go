@@ -4,7 +4,8 @@
 // such result has and the next one lacks. Each loss has a code, which package check judges.
 //
 // Package stacks applies them to deploys and rollbacks, package control to requests for a single service or secret,
-// and automatic rollbacks to the restrictions that they must keep ([KeepRestrictions]). See ADR 88.
+// and automatic rollbacks to the restrictions that they must keep ([KeepRestrictions]).
+// See docs/internals/design/safety-checks.md.
 package losses
 
 import (

@@ -9,7 +9,8 @@
 //
 // A policy also grants host paths. Package roles lets operators mount them, and [Fill] marks them for the node.
 //
-// Setting a policy changes no service. [Describe] names those that are not under it yet. See ADRs 75 and 150.
+// Setting a policy changes no service. [Describe] names those that are not under it yet.
+// See docs/internals/design/authorization.md.
 package policy
 
 import (

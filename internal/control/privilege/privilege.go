@@ -2,7 +2,7 @@
 //
 // Only an admin may deploy or enter a service with any privilege, and no preview may have one (package roles). The
 // exception is a host path that a policy grants. A disaster recovery drill does not run a task with a privilege that
-// can lead outside (package drill). See ADR 97.
+// can lead outside (package drill). See docs/internals/design/authorization.md.
 package privilege
 
 import (

@@ -4,7 +4,7 @@
 // A [History] is a stack's timeline (timeline.go): its revisions, its checkpoints (checkpoints.go), the data that was
 // set aside (setaside.go), and its newest backups. A request names an entry, or goes back one step (steps.go). For
 // backups, a [BackupSearch] reads the repositories. Either way the result is a [Point], and [Request.PlanVolumes]
-// checks its restore as a whole (plan.go, outlook.go, notes.go). See ADRs 106, 117 and 137.
+// checks its restore as a whole (plan.go, outlook.go, notes.go). See docs/internals/design/rollbacks.md.
 package restore
 
 import (

@@ -283,7 +283,7 @@ func (f fence) checkRevision(data []byte) error {
 		return fmt.Errorf("label %s on other data than a revision", cluster.LabelRevision)
 	}
 
-	if revision.Variables != nil { // it would vouch for the files; see ADR 112
+	if revision.Variables != nil { // it would vouch for the files
 		return errors.New("a revision with variables, which only a deploy can make")
 	}
 

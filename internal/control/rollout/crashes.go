@@ -12,7 +12,7 @@ import (
 )
 
 // A program that needs longer to reach its crash than the monitor period counts as up between its crashes. So the
-// verdict on a changed service stays open until the revision is live. See ADR 114.
+// verdict on a changed service stays open until the revision is live.
 
 const (
 	// crashMargin is how much longer than its crashed tasks a new task must run to count as up.

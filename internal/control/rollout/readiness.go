@@ -102,7 +102,7 @@ func (v *View) isIdle(t *cluster.Task) bool {
 }
 
 // findMovedPort returns why clients cannot reach a task that has come to rest with its port in the wrong place, or nil.
-// Such a task would fail after a minute too, but by then the waiting connections have been refused. See ADR 145.
+// Such a task would fail after a minute too, but by then the waiting connections have been refused.
 func (v *View) findMovedPort(c *cluster.ServiceChange, t *cluster.Task) *cluster.Finding {
 	if !v.restsOnOtherPort(t) {
 		return nil

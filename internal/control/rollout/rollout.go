@@ -1,5 +1,5 @@
 // Package rollout decides how a stack comes to its latest revision. It only reads snapshots: package stacks makes the
-// changes, with all the checks of a user's request. See ADR 76.
+// changes, with all the checks of a user's request. See docs/internals/design/rollouts.md.
 //
 //  1. A submission passes the check of package losses, and becomes a [cluster.Rollout] with a change for each
 //     service that differs ([Order]).

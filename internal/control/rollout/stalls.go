@@ -19,7 +19,7 @@ import (
 // A deploy changes a service once its dependencies are up, and leaves a finished job alone. Compose starts both as soon
 // as a dependency with the condition service_started has started, and some files rely on that: a store may be unhealthy
 // until a job has unsealed it. So a rollout follows Compose for as long as a dependency has a stalled task, which is
-// one that fails its health check or lacks a published port, and has stopped working toward that. See ADR 146.
+// one that fails its health check or lacks a published port, and has stopped working toward that.
 
 const (
 	// longStall is how long a task must have been starting before a step that may be needless or do harm. For other

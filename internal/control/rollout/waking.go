@@ -12,7 +12,7 @@ import (
 const maxWaitForMemory = 30 * time.Second
 
 // judgeWaking lets the rollout change the services while they sleep if their wake is refused, since the new programs
-// may be the smaller ones. See ADR 143.
+// may be the smaller ones.
 func (v *View) judgeWaking() {
 	hasTrouble, hasBegun := false, false
 	for _, s := range v.services {

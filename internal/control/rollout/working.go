@@ -15,7 +15,7 @@ import (
 )
 
 // Once the data has moved on, what works stays. The earlier version of a service may not fit migrated tables, and would
-// not show what visitors have written to another volume. See ADR 139.
+// not show what visitors have written to another volume.
 
 // How long after its change a service may take to show that it works. The time is short while the clients of the failed
 // service wait for the undo.

@@ -17,7 +17,7 @@ import (
 //  1. The nodes scan the volumes. A service whose verdict is settled by that is not disturbed.
 //  2. The tasks of the other services stop, and their nodes scan again, since a program may write as it exits.
 //  3. If nobody can have seen a service's writes, its volumes get their start copies.
-//  4. The undo decides with those reports. See ADR 115 and ADR 121.
+//  4. The undo decides with those reports. See docs/internals/design/rollbacks.md.
 
 const (
 	// scanPatience is how long a node may take to answer a request for a scan, or to report one after a stop.

@@ -1,5 +1,5 @@
 // Package routecheck decides which HTTP requests a deploy sends, and to which tasks. It is pure. A revision fails if a
-// route that answered before it gives only errors afterwards. See ADR 114.
+// route that answered before it gives only errors afterwards. See docs/internals/design/readiness.md.
 //
 //  1. At the submission, [Plan] picks a request for each route, and a running task of each service.
 //  2. That task's node sends the requests at once, and reports those that fail. [DropFailed] takes them out of the

@@ -1,7 +1,7 @@
 // Package stackmask makes the masks for the free text that the leader stores about a stack.
 //
 // The text is masked when it is written, and not when it is read: after a rollback or a rotation the swarm no longer
-// knows the value that an error has quoted. See ADR 122.
+// knows the value that an error has quoted. See docs/internals/design/variables-and-secrets.md.
 package stackmask
 
 import (

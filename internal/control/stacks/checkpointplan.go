@@ -24,7 +24,8 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// This file decides which data gets a checkpoint before a rollout, and says so in the plan. See ADR 138.
+// This file decides which data gets a checkpoint before a rollout, and says so in the plan.
+// See docs/internals/design/rollbacks.md.
 
 // These are the reasons for which data gets no checkpoint. Each follows a list of names and a colon.
 const (

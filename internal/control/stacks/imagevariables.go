@@ -16,7 +16,7 @@ import (
 )
 
 // A variable that chooses an image belongs to the release, so every rollback and restore takes its stored value back.
-// Otherwise the next change of any variable would release the undone version again. See ADR 138.
+// Otherwise the next change of any variable would release the undone version again.
 
 // vouchForImageVariables sets the [cluster.ImageVariable.IsAccepted] of a deploy, whose Variables are its own copy.
 func (s *submission) vouchForImageVariables(ctx context.Context, snap *store.Snapshot) {

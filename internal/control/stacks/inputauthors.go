@@ -12,7 +12,8 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 )
 
-// This file records who has written a stack's variables and files. inputcheck.go acts on that. See ADR 112.
+// This file records who has written a stack's variables and files. inputcheck.go acts on that.
+// See docs/internals/design/authorization.md.
 
 // actsAsAdmin reports whether the operator restrictions are lifted for the requests of ctx.
 func actsAsAdmin(ctx context.Context) bool { return roles.Require(ctx, roles.Administer, "") == nil }

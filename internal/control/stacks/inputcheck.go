@@ -21,7 +21,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// This file puts a submission before the check of operators' inputs, which is [control.OperatorInputs]. See ADR 149.
+// This file puts a submission before the check of operators' inputs, which is [control.OperatorInputs].
+// See docs/internals/design/authorization.md.
 
 // labelFileImage is the label in which Docker's deploy keeps the `image` of the Compose file.
 const labelFileImage = "com.docker.stack.image"

@@ -23,7 +23,7 @@ import (
 
 // What people have closed outside a stack's files outlasts the stack: a maintenance, and the restrictions by hand.
 // `stack rm` and `compose down` are a series of requests for single services, also from
-// Docker's client, so each removal of a service saves that service's part. See ADR 152.
+// Docker's client, so each removal of a service saves that service's part.
 
 const (
 	// maxKeepingStacks bounds the stacks with kept restrictions. A person whose roles cover only some stacks gets

@@ -18,7 +18,7 @@ import (
 
 // A plan names the promises that its Compose file rules out. This file has the causes and their wording, and the files
 // limitationsservices.go and limitationsdata.go find them. No cause recognizes a particular program: the manual has the
-// closed list of layouts for each promise. See ADR 148.
+// closed list of layouts for each promise.
 
 const (
 	zeroDowntime = shoalapi.PromiseZeroDowntime

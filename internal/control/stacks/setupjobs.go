@@ -15,7 +15,7 @@ import (
 )
 
 // noteSetupJobs names the finished jobs that a rollout leaves alone, although it replaces a server that may hold their
-// work only in its container: a broker's topics, for example. Compose would run them again; see ADR 146.
+// work only in its container: a broker's topics, for example. Compose would run them again.
 func (s *submission) noteSetupJobs(snap *store.Snapshot, r *cluster.Rollout, written rollout.Specs) {
 	changes := map[string]*cluster.ServiceChange{}
 	for _, c := range r.Changes {

@@ -20,7 +20,8 @@
 // # Start, stop, restart and remove
 //
 // [Controller.Operate] has package operation plan these, tries the steps on a copy, and stores the plan with its first
-// stage (operations.go, operationsteps.go). [Controller.RunOperations] makes the others (operationjob.go). See ADR 162.
+// stage (operations.go, operationsteps.go). [Controller.RunOperations] makes the others (operationjob.go).
+// See docs/internals/design/rollouts.md.
 //
 // # Changes by hand
 //
@@ -33,7 +34,7 @@
 // Before a changed program, a rollout has the nodes copy the volumes (checkpointplan.go), and records what ran
 // with that data (states.go). A restore is a rollback that also replaces the volumes' data (restore.go): package
 // restore chooses its point and checks its plan, and the rollout fetches, stops, swaps and starts (restorephases.go).
-// See ADRs 106, 117 and 137.
+// See docs/internals/design/rollbacks.md.
 //
 // # Previews and Git deployments
 //

@@ -30,7 +30,6 @@ type pause struct {
 }
 
 // requestQueue lets the requests of an upstream wait while Shoal replaces the last task of its service, or wakes it.
-// See ADRs 113 and 126.
 type requestQueue struct {
 	mu       sync.Mutex
 	pause    pause

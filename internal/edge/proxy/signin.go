@@ -16,7 +16,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/tokentext"
 )
 
-// This file has the edge's half of the team's sign-in. ADR 129 draws the whole exchange.
+// This file has the edge's half of the team's sign-in.
+// docs/internals/design/authentication.md draws the whole exchange.
 
 const (
 	// flowLifetime is how long a person may take at the console.

@@ -11,7 +11,7 @@ import (
 
 // Only the console can end a session, and it would sign a browser straight back in if the edge merely deleted its
 // cookie. So the edge replaces the cookie's value with a signed sign-out, which opens nothing. The next sign-in takes
-// that along to the console, which ends the session and asks who is there. See ADR 153.
+// that along to the console, which ends the session and asks who is there.
 
 // findSignOutRoute returns a route whose cookie the request asks to give up, or nil if it is no sign-out.
 func (x *exchange) findSignOutRoute() *route {

@@ -15,7 +15,7 @@ import (
 )
 
 // withLockedRoutes puts a blocked route directly above each route that would serve a locked address openly. The leader
-// refuses such a write where it can, so this is for removals and automatic rollbacks. See ADR 151.
+// refuses such a write where it can, so this is for removals and automatic rollbacks.
 func (t Table) withLockedRoutes(snap *store.Snapshot) Table {
 	if snap.Count(cluster.KindLocks) == 0 && snap.UpgradeIsFinished() {
 		return t

@@ -7,7 +7,7 @@ import (
 )
 
 // A standby publishes its addresses only while its lease has a claim on the name, and active sites publish theirs only
-// while no lease has one. The claim lives in the zone, so it outlasts the leaders of both. See ADR 134.
+// while no lease has one. The claim lives in the zone, so it outlasts the leaders of both.
 //
 //	standing by ── no active site has served for a TTL ──> claim ── an active site removes it ──> standing by
 

@@ -1,6 +1,6 @@
 // Package diskbudget divides a node's disk among the things that Shoal stores on its own, and decides what to delete
 // when space or inodes run short. Apart from [Measure] and [Count], it does no I/O.
-// See ADR 101.
+// See docs/internals/design/disk-and-memory.md.
 //
 // Each consumer has a share of the disk, which it enforces all the time ([SharesOf]). Users' data has no share and may
 // take the whole disk, so the consumers also give way under pressure, in the order of [Steps].

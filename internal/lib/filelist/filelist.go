@@ -3,7 +3,7 @@
 //
 // As in Git, three versions of each file are compared: the one to deliver ([Delivery]), the one that was delivered last
 // ([Base]), and the one on the node ([Present]). The client compares them before it submits a revision, and the node
-// again before it starts a task. Both call [Change.Judge]. See ADR 79.
+// again before it starts a task. Both call [Change.Judge]. See docs/internals/design/project-files.md.
 package filelist
 
 import (

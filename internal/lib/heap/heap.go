@@ -1,7 +1,7 @@
 // Package heap keeps a process's memory close to what it needs. On its own, Go lets the heap grow to twice the live
 // data however slowly that happens, takes minutes to release what a burst has added, and ignores a cgroup's limit.
 //
-// Three rules change that (ADR 73):
+// Three rules change that:
 //
 //   - The room for garbage follows the rate of allocation, and a large heap has less of it than a small one.
 //   - Once a burst is over, what it has added goes back to the kernel.

@@ -8,7 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// overlapHint follows the cause of a failure. Shoal does not try the other order by itself; see ADR 146.
+// overlapHint follows the cause of a failure. Shoal does not try the other order by itself.
 const overlapHint = "Shoal started the new task beside the old one. If the program allows only one instance, " +
 	"set deploy.update_config.order to stop-first."
 

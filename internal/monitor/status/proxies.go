@@ -17,7 +17,7 @@ import (
 )
 
 // Traefik, nginx-proxy and caddy-docker-proxy find containers on the Docker socket, and connect to their own addresses.
-// Their requests wait in no queue, so only a service's labels and variables show which ports they need. See ADR 145.
+// Their requests wait in no queue, so only a service's labels and variables show which ports they need.
 
 var (
 	traefikPortLabel = regexp.MustCompile(`(?i)^traefik\.(?:http|tcp)\.services\.[^.]+\.loadbalancer\.server\.port$`)

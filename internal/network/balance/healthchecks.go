@@ -31,7 +31,7 @@ var (
 //
 // A load balancer may also forward clients from the addresses of its health checks. So only the first segment of a
 // handshake passes. The server's kernel answers it, which is all that a TCP health check needs, but the server's
-// program never gets the connection. See ADR 108.
+// program never gets the connection.
 func (w writer) answerHealthChecks(prefix string, s State) (chains []namedChain, rules []rule.Rule) {
 	if w.IP != network.IPv4 || len(s.HealthCheckers) == 0 {
 		return nil, nil

@@ -2,8 +2,8 @@
 // containers from forging their source.
 //
 // The filters are tc programs on the host's end of a container's interface. Unlike rules of nftables, they come and go
-// with that interface, cost a start no transaction, and hold while a firewall's reload has flushed the ruleset. See
-// ADR 74.
+// with that interface, cost a start no transaction, and hold while a firewall's reload has flushed the ruleset.
+// See docs/internals/design/networks.md.
 package framefilter
 
 import (

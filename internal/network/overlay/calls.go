@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/network/virtual"
 )
 
-// This file watches the containers that may call a service which sleeps. See ADR 142.
+// This file watches the containers that may call a service which sleeps. See docs/internals/design/sleep.md.
 
 const (
 	// maxPendingCalls is how many announcements may wait for the agent. A further one is lost, which only delays a

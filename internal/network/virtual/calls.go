@@ -17,7 +17,7 @@ import (
 )
 
 // This file announces a container's calls to services that may sleep, and lets them wait. A container that has no such
-// service on its networks gets none of these rules. See ADR 142.
+// service on its networks gets none of these rules. See docs/internals/design/sleep.md.
 
 const (
 	callsChain = "calls"

@@ -3,7 +3,8 @@
 // A [Monitor] checks the disk every minute, sooner while room is short, and when something asks for room. A check goes
 // through the steps of package diskbudget, from the data that is cheapest to get back to the dearest. That package says
 // whether a step is due. This one chooses the images, build cache, logs and ended containers that the step deletes, and
-// stops as soon as it is no longer due. It never deletes a volume or an image that a container uses. See ADR 101.
+// stops as soon as it is no longer due. It never deletes a volume or an image that a container uses.
+// See docs/internals/design/disk-and-memory.md.
 package diskcleanup
 
 import (

@@ -1,4 +1,5 @@
-// Package follow is the leader's job that deploys stacks from Git, and the webhook that hurries it. See ADR 58.
+// Package follow is the leader's job that deploys stacks from Git, and the webhook that hurries it.
+// See docs/internals/design/git-and-previews.md.
 //
 // It speaks no Git and reads no Compose file. Children do, which are the client, shut into a folder (child.go):
 //
@@ -15,7 +16,7 @@
 // writes the rest, and a change of that ends the stack's child. Pauses are not replicated.
 //
 // Each deploy is an attempt in the record (attempts.go). Every manager keeps the attempts' logs (logs.go), and the
-// leader posts their results to the Git host (report.go). See ADR 90.
+// leader posts their results to the Git host (report.go). See docs/internals/design/git-and-previews.md.
 package follow
 
 import (

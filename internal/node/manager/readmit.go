@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
-// handleReadmit serves a worker whose certificate has expired; see docs/internals/adr/0104-telling-the-owner.md.
+// handleReadmit serves a worker whose certificate has expired; see docs/internals/design/node-certificates.md.
 func (m *Manager) handleReadmit(w http.ResponseWriter, r *http.Request) {
 	var req rpc.ReadmitRequest
 	if !rpc.ReadRequest(w, r, &req) {

@@ -1,5 +1,5 @@
 // Package previewcall carries a preview's calls to its own address from a node without the edge, through a manager, to
-// a node with the edge. See ADR 96.
+// a node with the edge. See docs/internals/design/git-and-previews.md.
 package previewcall
 
 import (

@@ -18,7 +18,7 @@ import (
 const allowOverlap = "label " + cluster.LabelOverlap + "=true"
 
 // Contested returns the volumes that keep two tasks of one slot from running at once: those to which both would
-// write, on the node to which both are bound. See ADR 30.
+// write, on the node to which both are bound.
 func Contested(snap *store.Snapshot, svc *cluster.Service, a, b *cluster.Task) []string {
 	if adopted := slices.Concat(adoptedNames(a, b), adoptedNames(b, a)); len(adopted) > 0 {
 		return adopted

@@ -13,7 +13,7 @@ import (
 )
 
 // Under Compose, one volume name is one set of files. This file decides for which services that holds on several
-// nodes, and what a plan says about it. See ADR 93.
+// nodes, and what a plan says about it.
 
 // maxNamedServices limits the services that a note lists.
 const maxNamedServices = 3

@@ -26,7 +26,7 @@ import (
 //  3. It makes the disk's files equal to the final copy, and stamps the volume with the new epoch.
 //
 // Until that stamp no container starts, and a crash repeats the step. Both versions are whole on the system disk
-// before the first file on the user's disk changes. See ADR 136.
+// before the first file on the user's disk changes.
 
 // asideState returns the state whose copy becomes the data that is set aside.
 func (s *volumeState) asideState() *volumeState { return s.stateIn(asideDirName) }

@@ -13,7 +13,7 @@ import (
 
 // A start copy shows a service's volumes as its old task has left them. It is prepared like a checkpoint while that task
 // runs, and gets its last pass when the new task is about to start. It counts only for as long as nothing but the new
-// tasks has mounted the volumes, and so it does not outlast the daemon. See ADR 121.
+// tasks has mounted the volumes, and so it does not outlast the daemon.
 
 // maxStartDelay is how long the start of a task waits for the last pass.
 const maxStartDelay = time.Second

@@ -14,7 +14,7 @@ import (
 )
 
 // Whatever a node has of a volume besides its present data is a version of it. [Keeper.deleteVersion] is the only
-// function that deletes one, and TestOnlyOneFunctionDeletesVersions keeps it so. See ADR 136.
+// function that deletes one, and TestOnlyOneFunctionDeletesVersions keeps it so.
 //
 //	version                                               retention           expires
 //	set aside by a restore, a failover or a rollback      keptForGood

@@ -10,7 +10,7 @@ import (
 )
 
 // Lifetime is saved in the tags of a backup, so that the backup alone says how long it is kept. An intruder can add
-// snapshots to an append-only repository, but cannot change this. See ADR 98.
+// snapshots to an append-only repository, but cannot change this.
 type Lifetime struct {
 	Keep cluster.Retention
 	// Previous is when the backup before this one was made, or zero. The writer must not take it from the repository,

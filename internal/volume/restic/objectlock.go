@@ -14,7 +14,7 @@ import (
 )
 
 // S3 locks a version for one retention period from its upload, but restic writes its key file once and reuses old data
-// for ever. So a lock lasts only if nothing can remove the versions whose period has ended. See ADR 158.
+// for ever. So a lock lasts only if nothing can remove the versions whose period has ended.
 
 const (
 	// absentName is the name of no file: restic names those in its folders after their hashes.

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/cmd/internal/cloud"
 )
 
-// harmfulProcesses are those with which Auto Scaling terminates machines that may have data (ADR 157).
+// harmfulProcesses are those with which Auto Scaling terminates machines that may have data.
 var harmfulProcesses = []string{"AZRebalance", "ReplaceUnhealthy"}
 
 func isSuspended(g types.AutoScalingGroup) bool {

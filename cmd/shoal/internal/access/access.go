@@ -3,7 +3,7 @@
 // both, and the swarm's other settings that Docker lacks: --max-replicas, --floating-address, --data and
 // --share-images.
 //
-// The flags only set labels on the service or the swarm, which any client can do; see ADR 4. The daemon
+// The flags only set labels on the service or the swarm, which any client can do. The daemon
 // enforces the policy.
 package access
 

@@ -1,7 +1,8 @@
 // Package console adds `console`, which opens the console of every context in the user's browser.
 //
 // It decides who on this machine may use them. Each swarm gets a loopback port and a token of its own, and only the
-// console's requests are passed on. The pages and their data come from the managers; see ADR 21.
+// console's requests are passed on. The pages and their data come from the managers.
+// See docs/internals/design/console.md.
 package console
 
 import (

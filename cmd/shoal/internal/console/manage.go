@@ -24,7 +24,7 @@ var managePage string
 
 // managementSite serves the page that creates, resizes and deletes swarms. The page is the client's own, and has an
 // origin and a token of its own, so no script from a swarm's manager can spend the user's money. It only runs the
-// client's commands, and never sees a cloud's credentials (ADR 133).
+// client's commands, and never sees a cloud's credentials.
 type managementSite struct {
 	site         *site
 	listContexts func() ([]Swarm, error)

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// This file is the client's part in the acceptance of operators' inputs. See ADR 149.
+// This file is the client's part in the acceptance of operators' inputs. See docs/internals/design/authorization.md.
 
 // explainRestrictedBuild adds to the error of an admin's build that operators' variables have restricted it.
 func explainRestrictedBuild(opts Options, err error) error {

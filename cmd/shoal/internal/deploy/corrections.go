@@ -18,8 +18,7 @@ import (
 )
 
 // checkCorrections refuses a deploy that would change a deployed value because the Compose specification reads the
-// files otherwise than the client that deployed them. A database may have been made with the misread password. See
-// ADR 34.
+// files otherwise than the client that deployed them. A database may have been made with the misread password.
 func checkCorrections(
 	ctx context.Context, cli command.Cli, opts Options, stack *compose.Stack, before deployed.Stack,
 ) error {

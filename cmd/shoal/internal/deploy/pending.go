@@ -26,8 +26,7 @@ import (
 )
 
 // pendingImage is the result of `compose build` or `compose pull` for a service, or its image at `compose down`, until
-// a deploy applies it. The client stores it for one folder and swarm, so that it cannot affect a colleague's commands
-// (ADR 95).
+// a deploy applies it. The client stores it for one folder and swarm, so that it cannot affect a colleague's commands.
 type pendingImage struct {
 	// Image has a digest.
 	Image string

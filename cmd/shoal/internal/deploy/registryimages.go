@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// This file decides whether a service with both `image` and `build` runs a build or the registry's image (ADR 116).
+// This file decides whether a service with both `image` and `build` runs a build or the registry's image.
 
 // labelBuildContext marks a service that runs the registry's image although it has a build section. Its value is the
 // hash that the build's context had then. Managers do not read it.

@@ -20,7 +20,8 @@ import (
 	"shoal.dev/shoal/internal/edge/routes"
 )
 
-// This file has the console's half of the sign-in before a site. ADR 129 draws the whole exchange.
+// This file has the console's half of the sign-in before a site.
+// docs/internals/design/authentication.md draws the whole exchange.
 
 // sitePage is the page that signs a visitor in, or says why a site stays closed. The request's parameters follow.
 // They are no fragment, which would replace that of the visitor's link; the page moves them there.

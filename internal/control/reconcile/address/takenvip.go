@@ -11,7 +11,7 @@ import (
 )
 
 // A task with [cluster.Task.TakesVIP] gets its service's VIPs as its own addresses. Their claims stay with the service,
-// so the task never waits for an earlier task to release them, not even for one on a lost node. See ADR 92.
+// so the task never waits for an earlier task to release them, not even for one on a lost node.
 
 // findVIPOwner returns the service whose VIPs the task takes on a network, or nil if the task gets other addresses.
 func (a *allocator) findVIPOwner(t *cluster.Task, n *cluster.Network) *cluster.Service {

@@ -13,7 +13,8 @@ import (
 )
 
 // This file counts the connections of callers as use. A caller of a service is a container on one of its networks that
-// does not sleep with it. The node of each caller watches its connections, and lets new ones wait. See ADR 142.
+// does not sleep with it. The node of each caller watches its connections, and lets new ones wait.
+// See docs/internals/design/sleep.md.
 
 // callers caches what one plan has found out about them. Resting stacks need only the survey of the nodes.
 type callers struct {

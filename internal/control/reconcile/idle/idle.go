@@ -1,6 +1,6 @@
 // Package idle is the planner that puts idle stacks to sleep, and wakes them. It writes [cluster.Service.Sleep], whose
 // phases package sleep draws, and opens the gaps through which a waking stack's services wait for each other. Package
-// service stops and starts the tasks. See ADR 126.
+// service stops and starts the tasks. See docs/internals/design/sleep.md.
 //
 // obstacles.go says which stacks cannot sleep, use.go when a stack is idle, needs.go what wakes it, memory.go
 // whether it fits, turns.go when it starts, and visitors.go when its visitors get in. workers.go and room.go keep it

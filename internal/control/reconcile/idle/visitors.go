@@ -12,7 +12,8 @@ import (
 	"shoal.dev/shoal/internal/control/depends"
 )
 
-// This file decides how long the visitors of a waking stack wait, and what they are told. See ADR 143.
+// This file decides how long the visitors of a waking stack wait, and what they are told.
+// See docs/internals/design/sleep.md.
 
 // maxWaitForOthers is how long visitors wait for the services that theirs does not depend on. A proxy often names no
 // dependency, but a worker that crashes must not close the site. It leaves a request a third of its patience.

@@ -8,7 +8,7 @@ import (
 )
 
 // quietTime is how long a stack with a worker must have been without use and output, however short its own time is. A
-// job that waits for a mail server uses no CPU, and shows itself only when it ends. See ADR 143.
+// job that waits for a mail server uses no CPU, and shows itself only when it ends.
 const quietTime = time.Minute
 
 // findLastOutput returns what one of the stack's workers, which are the tasks that listen on no port, has last done.

@@ -3,7 +3,8 @@
 // for [cluster.PushedImageGrace].
 //
 // A keeper is a node that is to have a whole copy, and a holder one that has reported it. The planner takes a copy
-// from a node only when [cluster.ImageCopies] others, all up, have reported theirs. See ADR 37.
+// from a node only when [cluster.ImageCopies] others, all up, have reported theirs.
+// See docs/internals/design/images.md.
 package images
 
 import (

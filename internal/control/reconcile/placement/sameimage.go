@@ -8,7 +8,7 @@ import (
 )
 
 // A Compose file writes a cluster as several services of one image, such as a primary and its replica. They prefer
-// different nodes, so that one failure does not take them all. See ADR 93.
+// different nodes, so that one failure does not take them all.
 
 // sameImageWeight makes one task of such a service count for more than all other tasks of a node.
 const sameImageWeight = 1 << 32

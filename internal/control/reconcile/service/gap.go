@@ -15,7 +15,7 @@ import (
 
 // trackGap opens the service's planned gap if the plan takes its last ready task away, for whatever reason, or starts
 // another version while no task is ready. It closes the gap when a task is ready again or the time is up. It must be
-// the last step of a plan. See ADRs 113 and 144.
+// the last step of a plan.
 //
 // A task that crashes, or whose node goes down, stops being ready before any plan sees it, and so opens no gap.
 func (b *planBuilder) trackGap() {

@@ -47,7 +47,7 @@ func (b *planBuilder) inheritIdentity(t *cluster.Task) {
 	}
 }
 
-// resumeFrom gives t what previous would still have if it had stayed awake, in every compatibility mode. See ADR 141.
+// resumeFrom gives t what previous would still have if it had stayed awake, in every compatibility mode.
 func (b *planBuilder) resumeFrom(t, previous *cluster.Task) {
 	t.Files = b.filesAfter(previous)
 	t.Resumes = t.Files.From != ""

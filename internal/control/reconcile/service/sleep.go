@@ -15,7 +15,7 @@ import (
 )
 
 // A replica sleeps as a prepared task: one with the desired state ready, which has its node, addresses, reservations,
-// image and container. Waking only lets that task start. Package idle decides when. See ADR 126.
+// image and container. Waking only lets that task start. Package idle decides when.
 
 // sleeperKeys returns the services that may have been waiting for a task of their stack to stop or start.
 func sleeperKeys(snap *store.Snapshot, e store.Event) (keys []reconcile.Key) {

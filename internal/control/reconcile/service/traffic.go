@@ -12,7 +12,7 @@ import (
 
 // steerTraffic answers what nodes report about the stop of a running task: it withholds new connections from a
 // container that a user restarts, and gives them back to one that has ignored its stop signal. It also withholds them
-// from an unhealthy task. See ADR 144.
+// from an unhealthy task.
 func (b *planBuilder) steerTraffic() {
 	for t := range b.snap.TasksByService(b.svc.ID) {
 		isOrdinary := t.StopPhase() == "" && t.Traffic == 0 && !t.IsUnhealthy()

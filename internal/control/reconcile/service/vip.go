@@ -8,7 +8,7 @@ import (
 )
 
 // takesVIP reports whether a new task gets [cluster.Task.TakesVIP]: it is its service's only replica, is tied to a
-// volume, and would not run beside its successor anyway. See ADR 92.
+// volume, and would not run beside its successor anyway.
 func (b *planBuilder) takesVIP(svc *cluster.Service, t *cluster.Task) bool {
 	spec := &svc.Spec
 	isSingle := t.Slot == 1 && svc.Replicas() == 1 && !cluster.Autoscales(spec) && !cluster.WantsCanaries(spec)

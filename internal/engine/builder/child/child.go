@@ -1,6 +1,6 @@
 // Package child is the process in which BuildKit runs. It assembles BuildKit around the engine's images and snapshots
 // (worker.go), and asks the daemon for all else (daemon.go). Of the host's files, it sees only what builds need
-// (confine.go). The daemon must not import it: see ADR 9.
+// (confine.go). The daemon must not import it. See docs/internals/design/builds.md.
 package child
 
 import (

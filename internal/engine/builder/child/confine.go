@@ -37,7 +37,7 @@ var appArmorPaths = []string{"/sys/kernel/security", "/sbin/apparmor_parser"}
 // process has no controlling terminal, so /dev/tty leads nowhere.
 var harmlessDevices = []string{"/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"}
 
-// confine replaces the root of this process with one that has only what builds need; see ADR 9. Paths stay the same,
+// confine replaces the root of this process with one that has only what builds need. Paths stay the same,
 // since the daemon names snapshots by them.
 func confine(c *wire.Settings) error {
 	if os.Getpid() != 1 {

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// This file decides what becomes of an env file that Compose refuses; see ADR 154.
+// This file decides what becomes of an env file that Compose refuses. See docs/internals/design/compose-files.md.
 
 // maxValueLines is the longest quoted value that locateEnvError sees as one entry. A private key has about 50 lines.
 const maxValueLines = 200

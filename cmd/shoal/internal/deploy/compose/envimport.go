@@ -14,7 +14,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// This file turns an env file into stored variables that mean the same; see ADR 111.
+// This file turns an env file into stored variables that mean the same.
+// See docs/internals/design/variables-and-secrets.md.
 
 const (
 	// maxListedNames is how many variables a message lists.

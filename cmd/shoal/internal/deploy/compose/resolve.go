@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// resolve makes one document of the given files, by the rules of the Compose specification. See ADRs 34 and 40.
+// resolve makes one document of the given files, by the rules of the Compose specification.
 func (a *adapter) resolve() {
 	merged := a.mergeFiles(a.given, nil)
 	tidy(merged, "")

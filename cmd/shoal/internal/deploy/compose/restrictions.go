@@ -20,7 +20,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// This file refuses what a user has written to restrict something, if it would have no effect; see ADR 154.
+// This file refuses what a user has written to restrict something, if it would have no effect.
+// See docs/internals/design/compose-files.md.
 
 // refuseIdleRestriction records an error about the restriction at path, or a warning if the options allow it.
 func (a *adapter) refuseIdleRestriction(problem string, path ...string) {

@@ -13,7 +13,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// This file merges the variables that the swarm stores with those of the client; see ADR 89.
+// This file merges the variables that the swarm stores with those of the client.
+// See docs/internals/design/variables-and-secrets.md.
 
 // findStored returns the stored value for a placeholder.
 func (a *adapter) findStored(name string) (string, bool) {

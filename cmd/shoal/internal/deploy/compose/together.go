@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// This file converts the keys that need two services on one host. See ADR 78.
+// This file converts the keys that need two services on one host. See docs/internals/design/replicas.md.
 
 // namesContainer reports whether the value of a key such as network_mode names another service or container.
 func namesContainer(value string) bool {

@@ -13,7 +13,8 @@ import (
 )
 
 // This file keeps the variables that an operator has stored from reaching into the computer that deploys. It resolves
-// the files with and without them, so the way by which a value arrives does not matter. See ADR 112.
+// the files with and without them, so the way by which a value arrives does not matter.
+// See docs/internals/design/authorization.md.
 
 // hostAccess is something that a deploy takes from this host, beyond the project's folder.
 type hostAccess struct {

@@ -1,6 +1,6 @@
 // Package files gives services the files and folders beside their Compose file, which no node has.
 //
-// A relative bind becomes one of three mounts (ADR 41 and 79):
+// A relative bind becomes one of three mounts:
 //
 //   - a lasting folder, which is a part of a volume, if a container can write to the path or to one above it;
 //   - otherwise a copy: an image of the swarm with the path's files, mounted read-only;

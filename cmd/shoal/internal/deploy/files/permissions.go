@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/lib/filelist"
 )
 
-// Permissions decides the modes and owners of a project's files in containers (ADR 94). The first rule that applies to
+// Permissions decides the modes and owners of a project's files in containers. The first rule that applies to
 // a file wins:
 //
 //  1. The Compose file's setting for the file, or for the nearest folder above it.

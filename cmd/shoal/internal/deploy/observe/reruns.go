@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// announceRerun warns when the rollout starts a finished job again, which the plan could not foresee. See ADR 146.
+// announceRerun warns when the rollout starts a finished job again, which the plan could not foresee.
 func (r *rollout) announceRerun(s serviceView) {
 	if r.restarts == nil {
 		r.restarts = map[string]uint64{}

@@ -39,7 +39,7 @@ type wayOut struct {
 	isOptional bool
 }
 
-// chooseWayOut returns the one rollback that fits what the swarm has found out about the data; see ADR 139.
+// chooseWayOut returns the one rollback that fits what the swarm has found out about the data.
 func (f failure) chooseWayOut() wayOut {
 	const withData = "To take the code and the data back"
 
