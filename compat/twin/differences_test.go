@@ -26,26 +26,34 @@ func readReference(t *testing.T) string {
 	return string(page)
 }
 
-func formatRows(swarm bool) string {
-	var rows strings.Builder
+// formatTable returns the manual's table of the differences in the mode swarm, or else in the mode compose.
+func formatTable(swarm bool) string {
+	var table strings.Builder
+	if swarm {
+		table.WriteString("| | Docker Swarm | Shoal |\n")
+	} else {
+		table.WriteString("| | `docker compose up` | `shoal deploy` |\n")
+	}
+	table.WriteString("|---|---|---|\n")
+
 	for _, a := range judge.Allowed {
 		if a.HoldsIn(swarm) {
-			fmt.Fprintf(&rows, "| %s | %s | %s |\n", a.Topic, a.Docker, a.Shoal)
+			fmt.Fprintf(&table, "| %s | %s | %s |\n", a.Topic, a.Docker, a.Shoal)
 		}
 	}
-	return rows.String()
+	return table.String()
 }
 
+// TestManualHasTheDifferences keeps both tables of the page equal to judge.Allowed.
 func TestManualHasTheDifferences(t *testing.T) {
-	table := "| | `docker compose up` | `shoal deploy` |\n|---|---|---|\n" + formatRows(false)
-	if !strings.Contains(readReference(t), table+"\n") {
-		t.Errorf("docs/reference/compose.md must have this table:\n%s", table)
-	}
-
-	// That table also has rows about the routing mesh, which the twins cannot compare.
-	guide, err := os.ReadFile("../../docs/guides/moving.md")
+	const name = "docs/reference/differences.md"
+	page, err := os.ReadFile("../../" + name)
 	check(t, err)
-	if rows := formatRows(true); !strings.Contains(string(guide), rows) {
-		t.Errorf("the differences from Docker Swarm in docs/guides/moving.md must have these rows:\n%s", rows)
+
+	for _, swarm := range []bool{false, true} {
+		// The empty line after the table rules out further rows.
+		if table := formatTable(swarm); !strings.Contains(string(page), table+"\n") {
+			t.Errorf("%s must have this table:\n%s", name, table)
+		}
 	}
 }

@@ -48,7 +48,7 @@ var Allowed = []*Allowance{
 	{
 		Topic:     "A release in which a service fails",
 		Docker:    "`up -d` succeeds, and the service stays down",
-		Shoal:     "The deploy fails, and [goes back](../guides/failed-deploys.md) to the revision before",
+		Shoal:     "The deploy fails, and [goes back](deploy-rules.md) to the revision before",
 		InCompose: true,
 		allows:    allowRollback,
 	},
@@ -69,7 +69,7 @@ var Allowed = []*Allowance{
 	{
 		Topic:       "An edit of a file that a container has written too",
 		Docker:      "Changes the same file",
-		Shoal:       "Stops the deploy until you [pull or push the file](../guides/files.md#settle-a-conflict)",
+		Shoal:       "Stops the deploy until you [pull or push the file](../guides/files.md)",
 		InCompose:   true,
 		allows:      allowConflict,
 		endsHistory: true,
@@ -110,7 +110,7 @@ var Allowed = []*Allowance{
 		Topic:  "A service that has run once, and is unchanged",
 		Docker: "Runs again at each command that includes it",
 		Shoal: "Runs again after a change, by `compose start SERVICE`, or if " +
-			"[a dependency needs it](../guides/migrations.md#a-job-that-a-service-needs-to-become-healthy)",
+			"[a dependency needs it](../guides/migrations.md)",
 		InCompose: true,
 		allows:    allowFinishedJob,
 		Lines:     `data:/data/seeds: row (row => row|row row => row row)`,
@@ -171,7 +171,7 @@ var Allowed = []*Allowance{
 	{
 		Topic:     "A `./` source that Git tracks",
 		Docker:    "Has its owner and mode",
-		Shoal:     "Is [a copy](../guides/files.md#size-limits-and-file-permissions) that all can read",
+		Shoal:     "Is [a copy](../guides/files.md) that all can read",
 		InCompose: true,
 		Lines:     `app owner:/etc/app.conf: .* => 0:0 644`,
 		ShownBy:   "folders",
@@ -202,7 +202,7 @@ var Allowed = []*Allowance{
 	{
 		Topic:  "After a crash",
 		Docker: "The container starts again, without `post_start`",
-		Shoal: "A new container starts with [the same files](services.md#what-a-replica-keeps), " +
+		Shoal: "A new container starts with [the same files](services.md), " +
 			"and runs `post_start`",
 		InCompose: true,
 		Lines:     `container crash app (data:/dev/shm/hook:  => done|owner:\S+ \S+ 755 => .*)`,
@@ -211,14 +211,14 @@ var Allowed = []*Allowance{
 	{
 		Topic:   "A single replica with a named volume moves to another node",
 		Docker:  "The task finds that node's volume, which is usually empty",
-		Shoal:   "The task [takes its data along](volumes.md)",
+		Shoal:   "The task [takes its data along](../guides/volumes.md)",
 		InSwarm: true,
 		allows:  allowFollowingData,
 	},
 	{
 		Topic:       "A single replica with a named volume loses its node",
 		Docker:      "The task starts on another node with an empty volume",
-		Shoal:       "The task [waits for its data](volumes.md), unless you set the label `shoal.data=any`",
+		Shoal:       "The task waits for its data, unless you set the label `shoal.data=any`",
 		InSwarm:     true,
 		allows:      allowWaitingForData,
 		endsHistory: true,
