@@ -1,4 +1,4 @@
-# Prometheus and Grafana for a Shoal swarm; see docs/guides/prometheus.md.
+# Prometheus and Grafana for a Shoal swarm; see docs/guides/logs-and-metrics.md.
 x-pinned: &pinned # the volumes are local, and discovery needs a manager
   placement:
     constraints: [node.role == manager, node.labels.monitoring == true]

@@ -62,7 +62,7 @@ var trafficLabels = []LabelInfo{
 		Name:    "shoal.publish.address",
 		Values:  "List of addresses and subnets",
 		Default: "All",
-		Summary: "[Publishes ports](../guides/load-balancing.md#publish-on-some-addresses-only) only on these " +
+		Summary: "[Publishes ports](../guides/networks.md#publish-on-some-addresses-only) only on these " +
 			"addresses of the nodes",
 		Part: PartBindAddresses,
 	},
@@ -70,7 +70,7 @@ var trafficLabels = []LabelInfo{
 		Name:    "shoal.publish.address.PORT",
 		Values:  "List of addresses and subnets",
 		Default: "`shoal.publish.address`",
-		Summary: "Sets the addresses for [one port or range](../guides/load-balancing.md#an-address-for-one-port), " +
+		Summary: "Sets the addresses for [one port or range](../guides/networks.md#publish-on-some-addresses-only), " +
 			"such as `8071` or `8000-8010/udp`",
 		Part: PartBindAddresses,
 	},
@@ -78,7 +78,7 @@ var trafficLabels = []LabelInfo{
 		Name:    "shoal.publish.from",
 		Values:  "`any`, `none`, or a list of addresses, subnets, `private` and `cloudflare`",
 		Default: "`any`",
-		Summary: "The [IP allowlist](../guides/ports.md) of the published ports",
+		Summary: "The [IP allowlist](../guides/networks.md#firewall-ip-allowlists) of the published ports",
 		Part:    PartAllowlists,
 	},
 	{
@@ -92,14 +92,14 @@ var trafficLabels = []LabelInfo{
 		Name:    "shoal.egress",
 		Values:  "`any`, `none`, or a list of `public` and subnets with optional ports",
 		Default: "`any`",
-		Summary: "Limits the tasks' [outbound access](../guides/ports.md#restrict-outbound-connections)",
+		Summary: "Limits the tasks' [outbound access](../guides/networks.md#restrict-outbound-connections)",
 		Part:    PartEgress,
 	},
 	{
 		Name:    "shoal.publish.masquerade",
 		Choices: trueOrFalse,
 		Default: "`false`",
-		Summary: "Tasks see [the receiving node's address](../guides/load-balancing.md#keep-a-client-on-one-task) " +
+		Summary: "Tasks see [the receiving node's address](../guides/networks.md#load-balancing-and-sticky-sessions) " +
 			"instead of the client's",
 		Part: PartPortOptions,
 	},
@@ -108,14 +108,14 @@ var trafficLabels = []LabelInfo{
 		Choices: trueOrFalse,
 		Default: "`false`",
 		Summary: "Connections from one address reach [the same " +
-			"task](../guides/load-balancing.md#keep-a-client-on-one-task), but not through the edge",
+			"task](../guides/networks.md#load-balancing-and-sticky-sessions), but not through the edge",
 	},
 	{
 		Name:    "shoal.balancer",
 		Choices: trueOrFalse,
 		Default: "Ports whose number you chose",
 		Summary: "Puts all or none of the ports on an [external load " +
-			"balancer](../guides/load-balancing.md#use-an-external-load-balancer)",
+			"balancer](../guides/networks.md#load-balancing-and-sticky-sessions)",
 		Part:   PartPortLimits,
 		Widens: stopsOptingOut,
 	},

@@ -89,7 +89,7 @@ func (a *api) teamRoutes() []route {
 			takes(cluster.SecondFactorPolicy{}),
 
 		get(shoalapi.PathTokens, with(a.listTokens)).previewable().
-			describe("listTokens", "Lists [the API tokens](../guides/tokens.md)").
+			describe("listTokens", "Lists [the API tokens](../guides/team.md#api-tokens)").
 			returns([]cluster.TokenStatus{}),
 		post(shoalapi.PathTokens, with(changeTeam(a, Team.CreateToken))).onLeader().previewable().
 			describe("createToken", "Creates an API token. The request has only the digest of the token's secret").

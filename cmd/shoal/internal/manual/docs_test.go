@@ -14,7 +14,8 @@ import (
 func TestDocsServesTheSiteUntilInterrupted(t *testing.T) {
 	root := &cobra.Command{Use: "shoal"}
 	root.Flags().String("user", "", "A <name|uid>, *not* a group")
-	AddCommands(Tree{Root: root, Prepare: func() {}, FindGuide: func(*cobra.Command) string { return "backups" }})
+	findGuide := func(*cobra.Command) string { return "team#roles" }
+	AddCommands(Tree{Root: root, Prepare: func() {}, FindGuide: findGuide})
 
 	output, writer := io.Pipe()
 	root.SetOut(writer)
@@ -34,7 +35,7 @@ func TestDocsServesTheSiteUntilInterrupted(t *testing.T) {
 	for address, want := range map[string]string{
 		"guides/backups.html": `href="../commands/index.html"`,
 		"commands/":           "A &lt;name|uid&gt;, *not* a group",
-		"commands/docs.html":  `Guide: <a href="../guides/backups.html">`,
+		"commands/docs.html":  `Guide: <a href="../guides/team.html#roles">`,
 	} {
 		response, err := http.Get(site + address)
 		if err != nil {

@@ -22,7 +22,7 @@ type Tree struct {
 	Root *cobra.Command
 	// Prepare puts the help texts into their final form.
 	Prepare func()
-	// FindGuide returns the name of the page that explains a command, or "".
+	// FindGuide returns the PAGE or PAGE#SECTION that explains a command, or "".
 	FindGuide func(*cobra.Command) string
 }
 

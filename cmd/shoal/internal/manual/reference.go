@@ -85,7 +85,7 @@ func (p *referencePage) addDetails(c *cobra.Command) {
 	}
 
 	if guide := p.tree.FindGuide(c); guide != "" {
-		p.addBlock(fmt.Sprintf("Guide: [%s](../%s)", guide, p.pages.FileOf(guide)))
+		p.addBlock(fmt.Sprintf("Guide: [%s](../%s)", guide, p.pages.LinkTo(guide)))
 	}
 }
 

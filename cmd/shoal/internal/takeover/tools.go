@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// testedTools holds the ends of the names of the images whose programs docs/guides/tools.md lists as run.
+// testedTools holds the ends of the names of the images whose programs docs/guides/scripts.md lists as run.
 var testedTools = []string{"cadvisor", "logspout", "portainer-ce", "portainer/agent", "prometheus", "traefik"}
 
 var (

@@ -62,10 +62,12 @@ func (b *Book) Names() []string {
 	return names
 }
 
-// FileOf returns the file of the page with this name, or "" if there is no such page.
-func (b *Book) FileOf(name string) string {
+// LinkTo returns FILE or FILE#SECTION for a reference, which is PAGE or PAGE#SECTION. It returns "" if there is no such
+// page.
+func (b *Book) LinkTo(reference string) string {
+	name, _, _ := strings.Cut(reference, "#")
 	if p := b.findPage(name); p != nil {
-		return p.file
+		return p.file + strings.TrimPrefix(reference, name)
 	}
 	return ""
 }
