@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// deployLimitsPage lists the mutants that may do harm, in the last column of its tables.
-const deployLimitsPage = "docs/reference/deploy-limits.md"
+// deployLimitsPage lists the mutants that may do harm, in a comment below the limits that explain them.
+const deployLimitsPage = "docs/reference/deploy-rules.md"
 
 // deployLimit is one pattern of that page. It matches the beginning of a mutant's name, with or without the project.
 type deployLimit struct {
@@ -25,10 +25,9 @@ func readDeployLimits(t *testing.T) (limits []*deployLimit) {
 		t.Fatal(err)
 	}
 
-	// The tables before this heading list layouts, and no mistakes.
-	_, mistakes, found := strings.Cut(string(page), "\n## What looks like a correct change\n")
+	_, mistakes, found := strings.Cut(string(page), "\n<!-- Mutants ")
 	if !found {
-		t.Fatalf("%s lacks the heading under which the mistakes begin", deployLimitsPage)
+		t.Fatalf("%s lacks the comment that lists the mutants", deployLimitsPage)
 	}
 
 	code := regexp.MustCompile("`([^`]+)`")

@@ -192,7 +192,7 @@ var otherLabels = []LabelInfo{
 		Name:    "shoal.builder",
 		On:      []LabelPlace{OnNode},
 		Choices: trueOrFalse,
-		Summary: "`true` makes it the node that [builds stacks](../guides/builds.md#which-node-builds), `false` " +
+		Summary: "`true` makes it the node that [builds stacks](../guides/images.md#which-node-builds), `false` " +
 			"keeps builds off it",
 	},
 	{
@@ -223,13 +223,13 @@ var managedLabels = []LabelInfo{
 		Name:    "shoal.stack.revision",
 		On:      []LabelPlace{OnConfig},
 		Values:  "A number",
-		Summary: "The config holds this [revision of a stack](../guides/stacks.md#history-and-rollback)",
+		Summary: "The config holds this [revision of a stack](../guides/deploy.md#history-and-rollback)",
 	},
 	{
 		Name:    "shoal.kept",
 		On:      []LabelPlace{OnSecret},
 		Choices: []string{KeptForVolumes, KeptForOtherData},
-		Summary: "The [removal of its stack](../guides/stacks.md#remove-a-stack) has kept the secret for its data",
+		Summary: "The [removal of its stack](../guides/deploy.md#remove-a-stack) has kept the secret for its data",
 	},
 	{
 		Name:   "shoal.keeps",
@@ -250,7 +250,7 @@ var managedLabels = []LabelInfo{
 		Name:    "shoal.reading",
 		On:      []LabelPlace{OnService},
 		Choices: []string{"compose"},
-		Summary: "The stack has this [compatibility mode](../guides/deploy.md#compatibility-modes); without the " +
+		Summary: "The stack has this [compatibility mode](compose.md#compatibility-modes); without the " +
 			"label it has `swarm`",
 	},
 	{
@@ -297,7 +297,7 @@ var managedLabels = []LabelInfo{
 		On:     []LabelPlace{OnVolume},
 		Values: "The target of an image mount",
 		Summary: "Set by a deploy for [a lasting " +
-			"folder](../guides/files.md#how-relative-paths-are-mounted)",
+			"folder](deploy-rules.md#files)",
 	},
 	{
 		Name:   LabelImported,
@@ -311,14 +311,14 @@ var managedLabels = []LabelInfo{
 		On:     []LabelPlace{OnVolume},
 		Values: "An octal mode",
 		Summary: "The mode of the volume that [a relative source " +
-			"becomes](../guides/files.md#how-relative-paths-are-mounted)",
+			"becomes](deploy-rules.md#files)",
 	},
 	{
 		Name:   "shoal.owner",
 		On:     []LabelPlace{OnVolume},
 		Values: "`UID:GID`",
 		Summary: "Owns the top folder of the empty volume that [a relative source " +
-			"becomes](../guides/files.md#how-relative-paths-are-mounted)",
+			"becomes](deploy-rules.md#files)",
 	},
 	{
 		Name:    "shoal.ending",

@@ -141,7 +141,7 @@ var taskLabels = []LabelInfo{
 		Name: "shoal.depends-on",
 		Values: "List of `SERVICE[:CONDITION]`, with `service_started`, `service_healthy` or " +
 			"`service_completed_successfully`",
-		Summary: "The first tasks [wait for these services](../guides/stacks.md#start-order)",
+		Summary: "The first tasks [wait for these services](../guides/deploy.md#start-order)",
 	},
 	{
 		Name:    LabelRestartsWith,
@@ -160,7 +160,7 @@ var taskLabels = []LabelInfo{
 		Choices: trueOrFalse,
 		Default: "`false`",
 		Summary: "`true` says that each version can read the files of the others, so a [failed " +
-			"release](../guides/failed-deploys.md) goes back whatever it has written",
+			"release](deploy-rules.md#going-back) goes back whatever it has written",
 	},
 	{
 		Name:    "shoal.data.overlap",
@@ -174,8 +174,8 @@ var taskLabels = []LabelInfo{
 		Name:    "shoal.rebalance",
 		Choices: []string{"auto", "manual"},
 		Default: "`manual`",
-		Summary: "`auto` [moves tasks](../guides/scheduling.md) of a replicated service when a node joins or " +
-			"returns",
+		Summary: "`auto` [moves tasks](../guides/services.md#rebalancing) of a replicated service when a node joins " +
+			"or returns",
 	},
 	{
 		Name:    "shoal.devices",
@@ -196,7 +196,8 @@ var taskLabels = []LabelInfo{
 	{
 		Name:    "shoal.image.check",
 		Values:  "An interval of at least `10s`, or a [schedule](services.md#schedules)",
-		Summary: "When to look for a [newer image](../guides/tags.md) of the service's tag",
+		Summary: "When to look for a [newer image](../guides/images.md#automatic-image-updates-for-tags) of the " +
+			"service's tag",
 	},
 	{
 		Name:    "shoal.image.action",
@@ -208,15 +209,13 @@ var taskLabels = []LabelInfo{
 		Name:    "shoal.ready.http",
 		Values:  "Container ports, such as `80,8000`",
 		Default: "Those with `app_protocol: http`",
-		Summary: "Ports that a deploy [requests](../guides/failed-deploys.md#a-release-that-only-serves-errors) " +
-			"although they have no route",
+		Summary: "Ports that a deploy [requests](deploy-rules.md#readiness) although they have no route",
 	},
 	{
 		Name:    "shoal.ready.path",
 		Values:  "A path, or `off`",
 		Default: "The route's path",
-		Summary: "What a deploy [requests](../guides/failed-deploys.md#a-release-that-only-serves-errors) from the " +
-			"tasks behind a route",
+		Summary: "What a deploy [requests](deploy-rules.md#readiness) from the tasks behind a route",
 	},
 	{
 		Name:    "shoal.ready.port",
@@ -241,15 +240,15 @@ var taskLabels = []LabelInfo{
 		Name:    "shoal.sleep-after",
 		Values:  "`10s` to `30d`, or `off`",
 		Default: "`off`",
-		Summary: "The service [sleeps](../guides/sleep.md) when its stack has not been used for this long, and the " +
-			"next request wakes it",
+		Summary: "The service [sleeps](../guides/scaling.md#sleep-scale-to-zero) when its stack has not been used " +
+			"for this long, and the next request wakes it",
 	},
 	{
 		Name:    "shoal.canary",
 		Values:  "0 to 100",
 		Default: "`0`",
-		Summary: "How many [canaries](../guides/canaries.md) try a new version before the other tasks get it. Not " +
-			"available for jobs, global services, host ports or writable volumes",
+		Summary: "How many [canaries](../guides/rolling-updates.md#canaries) try a new version before the other " +
+			"tasks get it. Not available for jobs, global services, host ports or writable volumes",
 	},
 	{
 		Name:    "shoal.canary.share",
@@ -435,7 +434,7 @@ var containerLabels = []LabelInfo{
 	{
 		Name:   "shoal.gpus",
 		Values: "`all`, a number, or `device=` and a list of indexes, UUIDs or CDI names",
-		Summary: "Runs tasks on nodes with these [GPUs](../guides/resources.md#gpus), and gives each task access to " +
+		Summary: "Runs tasks on nodes with these [GPUs](../guides/services.md#gpus), and gives each task access to " +
 			"the GPUs",
 	},
 }

@@ -32,7 +32,7 @@ func (a *api) buildRoutes() []route {
 		post("/build", with(a.buildImage)).onThisNode().upload(),
 		post(shoalapi.PathBuild, forSwarm(a.buildForSwarm)).onThisNode().upload().
 			describe("buildImage",
-				"Runs a [build with resource limits](../guides/builds.md#memory-cpu-and-disk-limits). The request "+
+				"Runs a [build with resource limits](../guides/images.md#memory-cpu-and-disk-limits). The request "+
 					"and the response are [streams](api.md#builds)").
 			query(
 				textParam("stack", "The service's stack"),

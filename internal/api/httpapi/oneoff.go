@@ -32,8 +32,8 @@ func (a *api) oneOffRoutes() []route {
 	return []route{
 		post(shoalapi.PathServiceCommands, with(a.startCommand)).onLeader().
 			describe("startCommand",
-				"Creates the task of a [one-off command](../guides/one-off.md). Attach to its container when the "+
-					"task is ready").
+				"Creates the task of a [one-off command](../guides/migrations.md#run-a-one-off-command). Attach to "+
+					"its container when the task is ready").
 			takes(shoalapi.Command{}).returns(shoalapi.CommandStarted{}),
 		del(shoalapi.PathCommand, with(a.stopCommand)).onLeader().
 			describe("stopCommand", "Stops a task's one-off command"),

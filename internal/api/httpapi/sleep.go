@@ -18,7 +18,8 @@ func (a *api) sleepRoutes() []route {
 	with := requireBackend(a.Stacks != nil, "stacks")
 	return []route{
 		get(shoalapi.PathStackSleep, with(a.inspectSleep)).onLeader().
-			describe("getStackSleep", "Returns whether a stack is [asleep](../guides/sleep.md), or why it is not").
+			describe("getStackSleep",
+				"Returns whether a stack is [asleep](../guides/scaling.md#sleep-scale-to-zero), or why it is not").
 			returns(shoalapi.StackSleep{}),
 		post(shoalapi.PathStackSleep, with(a.putStackToSleep)).onLeader().previewable().
 			describe("putStackToSleep", "Lets a stack fall asleep now, unless a request arrives").

@@ -12,7 +12,7 @@ import (
 )
 
 // Guide ends the refusal of a loss.
-const Guide = "Guide: shoal docs protect"
+const Guide = "Guide: shoal docs deploy-rules"
 
 // maxListed is how many findings one refusal states.
 const maxListed = 10

@@ -133,7 +133,8 @@ func (c *Controller) RemoveVariables(ctx context.Context, stack string, forPrevi
 		case !exists:
 			return notFound("variables of stack", stack)
 		case !forPreviews && control.IsProtected(tx.Snapshot, stack):
-			return refusal("stack %s is protected: run 'shoal stack unprotect %[1]s' first\nGuide: shoal docs protect", stack)
+			return refusal("stack %s is protected: run 'shoal stack unprotect %[1]s' first\n"+
+				"Guide: shoal docs deploy#protect-a-stack", stack)
 		case !forPreviews && len(tx.StackServices(stack)) > 0:
 			return refusal("stack %s is deployed: name the variables to remove, or remove the stack first", stack)
 		}

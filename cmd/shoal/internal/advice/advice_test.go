@@ -41,7 +41,7 @@ func TestComplete(t *testing.T) {
 		// These are for another machine, are no advice, or are the user's own text.
 		"run shoal swarm leave --force":                          "",
 		"On another manager, run: shoal node retire a":           "",
-		"Guide: shoal docs protect":                              "",
+		"Guide: shoal docs deploy-rules":                         "",
 		"see 'shoal edge enable --help'":                         "",
 		"/usr/bin/shoal stack ls":                                "",
 		"shoal statuses":                                         "",

@@ -106,4 +106,4 @@ func preflight(
 }
 
 // protectionGuide ends a refusal that a stack's protection causes.
-const protectionGuide = "Guide: shoal docs protect"
+const protectionGuide = "Guide: shoal docs deploy-rules"

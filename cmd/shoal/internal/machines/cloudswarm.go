@@ -170,7 +170,7 @@ func (r *cloudRun) CheckPlatform(ctx context.Context, arch string) error {
 	if len(lacking) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the images of %s are not known to exist for it: see \"shoal docs builds\"",
+	return fmt.Errorf("the images of %s are not known to exist for it: see \"shoal docs images\"",
 		text.List(lacking))
 }
 

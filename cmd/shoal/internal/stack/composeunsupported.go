@@ -55,7 +55,7 @@ var refusedFlags = map[string]map[string]string{
 	},
 	"build": {
 		"build-arg":            "Use 'args: [NAME]' under build, and set NAME in the environment or with 'shoal env set'",
-		"builder memory m":     "Use the swarm's settings for builds: see 'shoal docs builds'",
+		"builder memory m":     "Use the swarm's settings for builds: see 'shoal docs images'",
 		"check print":          "Use 'shoal compose validate' or 'shoal compose config'",
 		"provenance sbom push": useBuildAndPush,
 		"ssh":                  "Use build.secrets in the file to give the build a key or a token",

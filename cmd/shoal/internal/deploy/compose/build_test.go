@@ -93,7 +93,7 @@ func TestKeysOfBuildWithAFinding(t *testing.T) {
 }
 
 func TestTheGuideHasEveryKeyOfBuild(t *testing.T) {
-	guide := readText(t, filepath.Join(filepath.Dir(referencePage), "../guides/builds.md"))
+	guide := readText(t, filepath.Join(filepath.Dir(referencePage), "../guides/images.md"))
 	keys := slices.Clone(readBuildKeys)
 	for _, reasons := range []map[string]string{ignoredBuildKeys, refusedBuildKeys} {
 		for key := range reasons {
@@ -103,7 +103,7 @@ func TestTheGuideHasEveryKeyOfBuild(t *testing.T) {
 
 	for _, key := range keys {
 		if !strings.Contains(guide, "`"+key+"`") {
-			t.Errorf("the guide to builds does not mention %s", key)
+			t.Errorf("the guide to images does not mention %s", key)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const limitationsHeading = "Not guaranteed for this stack (see 'shoal docs deploy-limits'):"
+const limitationsHeading = "Not guaranteed for this stack (see 'shoal docs deploy-rules'):"
 
 // promiseNames has the manual's name of each promise.
 var promiseNames = map[shoalapi.Promise]string{
