@@ -194,8 +194,8 @@ var taskLabels = []LabelInfo{
 		Summary: "Runs [privileged tasks](../guides/services.md); needs `shoal.allow-privileged`",
 	},
 	{
-		Name:    "shoal.image.check",
-		Values:  "An interval of at least `10s`, or a [schedule](services.md#schedules)",
+		Name:   "shoal.image.check",
+		Values: "An interval of at least `10s`, or a [schedule](services.md#schedules)",
 		Summary: "When to look for a [newer image](../guides/images.md#automatic-image-updates-for-tags) of the " +
 			"service's tag",
 	},
