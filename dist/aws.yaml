@@ -1,4 +1,4 @@
-# See docs/guides/aws.md. The swarm is named after the stack and its VPC, so that a later stack of the same name finds nothing
+# See docs/guides/cloud.md. The swarm is named after the stack and its VPC, so that a later stack of the same name finds nothing
 # of this one.
 AWSTemplateFormatVersion: "2010-09-09"
 Description: A Shoal swarm over two or three availability zones, behind a network load balancer

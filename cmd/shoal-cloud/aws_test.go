@@ -97,7 +97,7 @@ func TestGuideListsThePermissions(t *testing.T) {
 
 // readPolicy returns the actions of each statement of the guide's policy.
 func readPolicy(t *testing.T) map[string][]string {
-	page, err := os.ReadFile("../../docs/guides/aws.md")
+	page, err := os.ReadFile("../../docs/guides/cloud.md")
 	if err != nil {
 		t.Fatal(err)
 	}

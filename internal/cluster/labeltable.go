@@ -200,13 +200,13 @@ var otherLabels = []LabelInfo{
 		On:     []LabelPlace{OnNode},
 		Values: "Constraints, separated by commas",
 		Summary: "The node satisfies these constraints regardless of its name, role and labels. [A " +
-			"restore](../guides/disaster.md#restore) sets the label for the nodes that it replaces",
+			"restore](../guides/backups.md) sets the label for the nodes that it replaces",
 	},
 	{
 		Name:   "shoal.instance",
 		On:     []LabelPlace{OnEngine},
 		Values: "The machine's ID",
-		Summary: "Marks a machine that [its group at AWS](../guides/aws.md) replaces. A node without the label is " +
+		Summary: "Marks a machine that [its group at AWS](../guides/cloud.md) replaces. A node without the label is " +
 			"never removed for being down",
 	},
 	{
@@ -324,7 +324,7 @@ var managedLabels = []LabelInfo{
 		Name:    "shoal.ending",
 		On:      []LabelPlace{OnEngine},
 		Values:  "A time in RFC 3339",
-		Summary: "The machine is about to end [at AWS](../guides/aws.md), so its node is retired",
+		Summary: "The machine is about to end [at AWS](../guides/cloud.md), so its node is retired",
 	},
 	{
 		Name:   "shoal.readmit",

@@ -56,7 +56,7 @@ var trafficLabels = []LabelInfo{
 	{
 		Name:    "shoal.dns",
 		Values:  "List of names and wildcards",
-		Summary: "Points these names at the swarm in a [DNS zone](../guides/failover.md) while a task runs",
+		Summary: "Points these names at the swarm in a [DNS zone](../guides/high-availability.md) while a task runs",
 	},
 	{
 		Name:    "shoal.publish.address",

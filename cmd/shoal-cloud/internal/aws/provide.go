@@ -331,7 +331,7 @@ func (p *Provider) growTo(ctx context.Context, s *stack, role cloud.Role, count 
 	}
 
 	progress := p.newProgress(s.name)
-	return p.await(ctx, "the new "+string(role)+"s to join: see \"shoal docs aws\"", func() (bool, error) {
+	return p.await(ctx, "the new "+string(role)+"s to join: see \"shoal docs cloud\"", func() (bool, error) {
 		a, err := p.readAccount(ctx, s)
 		if err != nil || isDone(a) {
 			return true, err
