@@ -116,7 +116,7 @@ func Lockout(l passwords.Lockout) Loss {
 		Text: fmt.Sprintf("%s gets a newly generated value for secret %s, but volume %s exists already, "+
 			"and its data may need an earlier one", l.Service, l.Secret, l.Volume),
 		Advice: "put the earlier value into the secret's file, or set the new password in the program afterwards. " +
-			"If only a lost swarm had the value, restore that swarm instead (shoal docs backups)",
+			"If only a lost swarm had the value, restore that swarm instead (shoal docs backups#disaster-recovery)",
 	}
 }
 

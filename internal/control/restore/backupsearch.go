@@ -161,7 +161,8 @@ func (s *BackupSearch) findRevision(ctx context.Context, now time.Time) (*savedR
 	return nil, refusal("found no backup of stack %s from before %s.\n"+
 		"Check the name, and choose a time at which the stack was running with --at.\n"+
 		"'shoal backup ls REPOSITORY' lists the backups of volumes.\n"+
-		"For the backups of a lost swarm, see 'shoal docs backups'", s.Stack, latest.At.UTC().Format(time.RFC3339))
+		"For the backups of a lost swarm, see 'shoal docs backups#disaster-recovery'",
+		s.Stack, latest.At.UTC().Format(time.RFC3339))
 }
 
 // chooseSets limits the search to backups that show the volumes of each task at one moment, and returns the plan's

@@ -336,5 +336,5 @@ func adviseOnPassword(ctx context.Context, c command.Cli, earlier cluster.Earlie
 		return earlier.Advise(b.At)
 	}
 	return "If they do, set the present password in the database. The backup is from another swarm. " +
-		"To restore that swarm with its passwords, see: shoal docs backups"
+		"To restore that swarm with its passwords, see: shoal docs backups#disaster-recovery"
 }
