@@ -40,7 +40,7 @@ func TestSiteInBrowser(t *testing.T) {
 
 		t.Run("search", func(t *testing.T) {
 			tab := tab.For(t)
-			tab.Load(root + must(b.AddressOf("tokens")) + SearchAddress("<b>xyzzy"))
+			tab.Load(root + must(b.AddressOf("team")) + SearchAddress("<b>xyzzy"))
 			tab.See("“<b>xyzzy”")
 			tab.Fill("Search", "xyzzy")
 			tab.See("Nothing matches")
