@@ -17,21 +17,22 @@ var stateOwners = map[string][]string{
 	},
 	"IsAsleep":             {"internal/control/reconcile/idle"},
 	"IsDormant":            {"internal/control/reconcile/idle", "internal/control/reconcile/service"},
-	"IsStoppedForRestore":  {"internal/control/stacks", "internal/control/reconcile/volume"},
+	"IsStoppedForRestore":  {"internal/control/stack", "internal/control/reconcile/volume"},
 	"IsDrainingForRestore": nil,
 	"ActiveRestore": {
-		"internal/control/stacks", "internal/control/restore", "internal/control/reconcile/volume",
+		"internal/control/stack", "internal/control/stack/restorepoint", "internal/control/reconcile/volume",
 		"internal/control/reconcile/idle", "internal/control/reconcile/placement/disk.go",
 		"internal/control/reconcile/service/restore.go",
 	},
 	"ActiveWriteCheck": {"internal/control/reconcile/volume", "internal/control/dispatch/readiness.go"},
-	"WriteCheck":       {"internal/control/rollout", "internal/control/stacks", "internal/control/reconcile/clock"},
+	"WriteCheck": {"internal/control/stack/rollout", "internal/control/stack",
+		"internal/control/reconcile/clock"},
 }
 
 // sameNames lists the uses of those names on other types, as FILE: NAME. The syntax alone cannot tell.
 var sameNames = []string{
 	"internal/control/dispatch/sleep.go: IsAsleep",
-	"internal/control/stacks/inspect.go: Sleep",
+	"internal/control/stack/inspect.go: Sleep",
 	"internal/node/scheduler.go: Sleep",
 }
 

@@ -88,14 +88,14 @@ var limits = []limit{
 		"internal/cluster/gap", "internal/cluster/sleep", "internal/control/depends")},
 	{"internal/control/reconcile/idle", planner("internal/cluster/sleep", "internal/cluster/shoalapi",
 		"internal/control/reconcile/placement", "internal/control/depends")},
-	{"internal/control/reconcile/hold", planner("internal/control/depends", "internal/control/transition")},
+	{"internal/control/reconcile/hooks", planner("internal/control/depends", "internal/control/transition")},
 	{"internal/control/reconcile/volume", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/placement", planner("internal/control/policy")},
-	{"internal/control/reconcile/alert", planner("internal/monitor/alertrules", "internal/control/stackmask")},
+	{"internal/control/reconcile/alert", planner("internal/monitor/alertrules", "internal/control/stack/redact")},
 	{"internal/control/reconcile/*", planner()},
 	// The API declares what it needs of others. It holds no policy and reads no store.
 	{"internal/api/httpapi", []string{"internal/api/httpapi/*", "internal/cluster", "internal/cluster/shoalapi",
-		"internal/control", "internal/control/check", "internal/control/transition", "internal/control/visible",
+		"internal/control", "internal/control/stack/check", "internal/control/transition", "internal/control/visible",
 		"internal/engine", "internal/monitor/doctor", "internal/monitor/tasklog"}},
 	{"internal/api/httpapi/compat", nil},
 	// The console reads records, and changes them only through the API.
@@ -112,7 +112,7 @@ var limits = []limit{
 		"internal/agent", "internal/network/sockets",
 		"internal/control/privilege", "internal/control/roles", "internal/network", "test/need", "test/exposure",
 		"internal/api/child", "internal/volume/homes", "internal/volume/restic", "internal/edge/proxy",
-		"internal/control/exposure"}},
+		"internal/control/stack/exposure"}},
 
 	// shoald re-executes itself to mount network volumes, and to serve DNS.
 	{"cmd/shoald", []string{"internal/node", "internal/node/config", "internal/engine/volume",
@@ -134,7 +134,7 @@ var limits = []limit{
 		client("cmd/internal/setup", "internal/monitor/doctor", "internal/network/sockets", "internal/volume/treecopy")},
 	{"cmd/shoal/internal/manual", client("docs")},
 	{"cmd/shoal/internal/stack", client("docs", "cmd/shoal/internal/policy",
-		"internal/cluster/preview", "internal/control/check")},
+		"internal/cluster/preview", "internal/control/stack/check")},
 	{"cmd/shoal/internal/manual/book", nil},
 	{"cmd/shoal/...", client()},
 	{"cmd/internal/retire", []string{"cmd/internal/setup", "internal/cluster/shoalapi", "internal/cluster/intent"}},
@@ -234,7 +234,7 @@ var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "int
 	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
 	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy",
 	"internal/monitor/status", "internal/control/drill", "internal/control/depends", "internal/control/transition",
-	"internal/control/dataverdict", "internal/cluster/intent"}
+	"internal/control/stack/datasafety", "internal/cluster/intent"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

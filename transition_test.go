@@ -8,18 +8,17 @@ import (
 )
 
 // updateFields are the fields of a service that only package transition may write.
-var updateFields = []string{"PreviousSpec", "Held", "Canary", "UpdateStatus"}
+var updateFields = []string{"PreviousSpec", "HookWait", "Canary", "UpdateStatus"}
 
 // otherWrites lists the assignments that name such a field, and are no transition. The syntax alone cannot tell.
 var otherWrites = map[string][]string{
 	// The store copies the state that a transition has written.
-	"internal/cluster/records.go": {"s.UpdateStatus", "s.Held", "s.Canary"},
+	"internal/cluster/records.go": {"s.UpdateStatus", "s.HookWait", "s.Canary"},
 	// These prepare a copy for a client.
 	"internal/control/defaults.go":        {"s.PreviousSpec"},
 	"internal/control/visible/records.go": {"s.PreviousSpec", "shown.PreviousSpec"},
 	// These are fields of other types.
 	"internal/control/canaryscore/canaryscore.go":  {"round.Canary"},
-	"internal/control/dispatch/keptimages.go":      {"own.Held"},
 	"internal/control/reconcile/service/canary.go": {"t.Canary"},
 	"internal/node/scheduler.go":                   {"e.Canary"},
 }

@@ -145,7 +145,8 @@ func (s *mutatedSite) resolve(m mutants.Mutant) (string, error) {
 // restore deploys the original files, which must repair whatever a mutant has done.
 func (s *mutatedSite) restore() error {
 	// They take away whatever the mutant has added.
-	if out, err := s.deploy(mutants.Mutant{}, "--prune", "--allow", strings.Join(shoalapi.LossKinds, ",")); err != nil {
+	if out, err := s.deploy(mutants.Mutant{}, "--prune", "--allow",
+		strings.Join(shoalapi.DestructiveKinds, ",")); err != nil {
 		return fmt.Errorf("the original files do not deploy: %w\n%s", err, out)
 	}
 	return s.wait("the original files serve the old rows", s.checkRows)

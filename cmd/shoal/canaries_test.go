@@ -30,7 +30,7 @@ func (o toyObserved) CanaryStanding(svc *cluster.Service) verdict.Standing {
 func (r realScheduler) CanaryProgress(ctx context.Context, name string) (*cluster.CanaryProgress, error) {
 	progress, err := r.swarm.control.CanaryProgress(ctx, name)
 	for svc := range store.List[*cluster.Service](r.swarm.store.Snapshot()) {
-		if progress != nil && svc.OnTrial() && (svc.ID == name || svc.Spec.Name == name) {
+		if progress != nil && svc.InCanaryPhase() && (svc.ID == name || svc.Spec.Name == name) {
 			progress.Standing = toyObserved{r.swarm.store}.CanaryStanding(svc)
 		}
 	}

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi/apitest"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/network/local"
 )
 
@@ -63,7 +63,7 @@ func newToyAPI(ctl *control.Control) (http.Handler, *serverdryrun.Runs) {
 		Homes:      ctl,
 		Upgrades:   ctl,
 		Policies:   ctl,
-		Stacks:     stacks.New(ctl),
+		Stacks:     stack.New(ctl),
 		Networks:   &swarmNetworks{control: ctl},
 		Alerts:     alertSettings{ctl},
 		DryRuns:    runs,

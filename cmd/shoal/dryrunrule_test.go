@@ -29,7 +29,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/controltest"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/edge/owncert/certtest"
 	"shoal.dev/shoal/internal/link/pki"
 )
@@ -185,7 +185,7 @@ func cmdDry(ts *testscript.TestScript, refused bool, args []string) {
 type watchedSwarm struct {
 	store  *store.Store
 	api    http.Handler
-	stacks *stacks.Controller
+	stacks *stack.Controller
 
 	mu     sync.Mutex
 	writes []string
@@ -223,7 +223,7 @@ func newWatchedSwarm() (*watchedSwarm, error) {
 		Migrations:  controltest.Migrations{Records: s.store},
 	})
 
-	s.stacks = stacks.New(ctl)
+	s.stacks = stack.New(ctl)
 	runs := serverdryrun.New(serverdryrun.Config{
 		Control: ctl,
 		Host:    func() []network.Inspect { return nil },
@@ -399,7 +399,7 @@ func cmdProtect(ts *testscript.TestScript, _ bool, args []string) {
 		stack, _ := store.Get[*cluster.Stack](tx.Snapshot, args[0])
 		stack = cluster.ShallowCopy(stack)
 		stack.IsProtected = true
-		stack.HandRestrictions = []cluster.HandRestriction{{Service: args[0] + "_gone", Part: "ports"}}
+		stack.SavedRestrictions = []cluster.SavedRestriction{{Service: args[0] + "_gone", Part: "ports"}}
 		tx.Write(store.PutBoth(stack))
 		return nil
 	})

@@ -21,7 +21,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/rebalance"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 )
 
 // TestGreenMeansGood runs the scripts in testdata/green. Each brings a swarm of two nodes into some trouble, and checks
@@ -36,7 +36,7 @@ func TestGreenMeansGood(t *testing.T) {
 		e.Values["store"] = as.store
 
 		config := apitest.Config(apitest.NewEngine(), apitest.NewSwarm(apitest.Manager))
-		config.Control, config.Jobs, config.Stacks = as.control, as.control, stacks.New(as.control)
+		config.Control, config.Jobs, config.Stacks = as.control, as.control, stack.New(as.control)
 		config.Networks = &swarmNetworks{control: as.control}
 		config.Scheduler = realScheduler{config.Scheduler, as}
 
@@ -113,7 +113,7 @@ var troubleTests = map[string]string{
 	"service promote":   "testdata/green/canaries.txt",
 	"deploy":            "testdata/deploy/trouble.txt",
 	"stack deploy":      "testdata/green/stacks.txt",
-	"stack restore":     "../../internal/control/stacks/restore_test.go",
+	"stack restore":     "../../internal/control/stack/restore_test.go",
 	"stack rollback":    "testdata/green/stacks.txt",
 	"stack rm":          "testdata/green/stacks.txt",
 	"stack follow":      "../../lab/follow_test.go",

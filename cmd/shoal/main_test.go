@@ -28,7 +28,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/service"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/monitor/doctor"
 	simulation "shoal.dev/shoal/test/sim/swarm"
 )
@@ -76,7 +76,7 @@ func runScripts(t *testing.T, dir, client string) {
 // and the records are those of ctl.
 func setupScript(e *testscript.Env, client string, sw *apitest.Swarm, ctl *control.Control) error {
 	config := apitest.Config(apitest.NewEngine(), sw)
-	config.Control, config.Jobs, config.Stacks = ctl, ctl, stacks.New(ctl)
+	config.Control, config.Jobs, config.Stacks = ctl, ctl, stack.New(ctl)
 	config.Volumes = nil // for the message about a missing backend
 	config.Doctor = &apitest.Doctor{Report: doctor.Report{Findings: []doctor.Finding{
 		{Check: "daemon", Level: doctor.OK, Found: "shoald 0.1.0 runs, in no swarm"},

@@ -27,12 +27,12 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/hooks"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/schedule"
 	"shoal.dev/shoal/internal/control/reconcile/service"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 )
 
 // TestModes runs the scripts in testdata/modes with both clients against a toy swarm.
@@ -131,7 +131,7 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 		CheckDemote: func(string) error { return nil },
 	})
 	stopPlanners := runToySwarm(s, schedule.Planner{}, service.Planner{}, address.Planner{},
-		hold.Planner{}, placement.Planner{}, reap.Planner{})
+		hooks.Planner{}, placement.Planner{}, reap.Planner{})
 
 	stopRollouts := runRollouts(ctl, s)
 	return ctl, func() { stopRollouts(); stopPlanners() }, nil
@@ -140,13 +140,13 @@ func startToySwarm() (ctl *control.Control, stop func(), err error) {
 func runRollouts(ctl *control.Control, s *store.Store) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { stacks.New(ctl).RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
-	running.Go(func() { stacks.New(ctl).RunOperations(ctx, s, toyEngines, slog.New(slog.DiscardHandler)) })
+	running.Go(func() { stack.New(ctl).RunRollouts(ctx, s, slog.New(slog.DiscardHandler)) })
+	running.Go(func() { stack.New(ctl).RunOperations(ctx, s, toyEngines, slog.New(slog.DiscardHandler)) })
 	return func() { cancel(); running.Wait() }
 }
 
 // toyEngines suits the toy nodes, whose tasks stop at once and create no volumes.
-var toyEngines = stacks.Engines{KillContainer: func(context.Context, string, string) error { return nil }}
+var toyEngines = stack.Engines{KillContainer: func(context.Context, string, string) error { return nil }}
 
 // runToySwarm runs planners and [runToyNodes] on a store until stop is called.
 func runToySwarm(s *store.Store, planners ...reconcile.Planner) (stop func()) {

@@ -29,7 +29,7 @@ import (
 	"shoal.dev/shoal/internal/control/dispatch"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/hooks"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
 	"shoal.dev/shoal/internal/control/reconcile/service"
@@ -186,7 +186,7 @@ func newAgentSwarm(t *testing.T) *agentSwarm {
 		NewID:    cluster.NewID,
 		Log:      log,
 		Planners: []reconcile.Planner{
-			service.Planner{}, address.Planner{}, hold.Planner{}, placement.Planner{}, reap.Planner{},
+			service.Planner{}, address.Planner{}, hooks.Planner{}, placement.Planner{}, reap.Planner{},
 		},
 	})
 	run(runner.Run)

@@ -51,7 +51,7 @@ func (r *runner) joinDonors(taskCtx context.Context, t *cluster.Task, spec *engi
 // waitForDonor returns a task of the named service whose container runs, and the ID of that.
 func (r *runner) waitForDonor(taskCtx context.Context, name string) (*cluster.Task, string, error) {
 	// The donor may be replaced until the task is due. But a pre-start hook becomes due only after it is prepared.
-	if !r.currentTask().IsStep() {
+	if !r.currentTask().IsHook() {
 		if err := r.waitUntilDue(taskCtx); err != nil {
 			return nil, "", err
 		}

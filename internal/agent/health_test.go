@@ -65,7 +65,7 @@ func TestAnUnhealthyTaskWithRestartNoKeepsRunning(t *testing.T) {
 		f := newFixture(t)
 		f.startAgent()
 		task := taskWithHealthCheck()
-		task.Labels = map[string]string{cluster.LabelReading: "compose"}
+		task.Labels = map[string]string{cluster.LabelCompatMode: "compose"}
 		task.Spec.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
 		f.createTasks(task)
 		f.waitUntil("the container runs", func() bool { return f.eng.running() == 1 })

@@ -152,7 +152,7 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 	m.answerScanRequest(ctx, t)
 
 	// As in Compose, a patient task may fail its health check until it is ready for the first time.
-	isExcused := (isStarting && t.IsPatient) || (!isStarting && t.OutlastsBadHealth())
+	isExcused := (isStarting && t.IgnoresHealthUntilReady) || (!isStarting && t.OutlastsBadHealth())
 	if m.health.status == container.Unhealthy && !isExcused {
 		r.reportFinding(m.health.finding())
 		return cluster.UnhealthyContainer
@@ -219,7 +219,7 @@ func (m *monitor) checkStarting(ctx context.Context, t *cluster.Task) (stopReaso
 	}
 
 	finding = cmp.Or(finding, lateHealthFinding(timeout))
-	if t.IsSpared {
+	if t.SurvivesReadyTimeout {
 		m.noteConnectionAtDeadline()
 		finding.IsOverdue = true
 		m.updateFinding(finding)

@@ -27,9 +27,9 @@ func newRoutedFixture(t *testing.T, listeners string) (*fixture, *cluster.Task) 
 	svc.Spec.TaskTemplate = newTask("a", 3).Spec
 	svc.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 22}}}
 	svc.Spec.Labels = map[string]string{
-		"shoal.http":         "a.test=3000",
-		cluster.LabelStack:   "shop",
-		cluster.LabelReading: "compose",
+		"shoal.http":            "a.test=3000",
+		cluster.LabelStack:      "shop",
+		cluster.LabelCompatMode: "compose",
 	}
 
 	f := newFixture(t)
@@ -122,7 +122,7 @@ func TestTheReadyTimeoutOutlastsADaemonRestart(t *testing.T) {
 func TestASparedTaskGoesOnWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, task := newRoutedFixture(t, "0.0.0.0:3000")
-		task.IsSpared, task.AwaitedPorts = true, []uint16{22}
+		task.SurvivesReadyTimeout, task.AwaitedPorts = true, []uint16{22}
 		f.setServiceLabel(cluster.LabelReadyTimeout, "20s")
 		f.startAgent()
 		f.createTasks(task)
@@ -143,7 +143,7 @@ func TestAnOverdueTaskReportsWhetherItIsConnected(t *testing.T) {
 	for _, isConnected := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f, task := newRoutedFixture(t, "")
-			task.IsSpared = true
+			task.SurvivesReadyTimeout = true
 			f.outbound = func() sockets.Outbound { return sockets.Outbound{IsOpen: isConnected} }
 			f.setServiceLabel(cluster.LabelReadyTimeout, "20s")
 			f.startAgent()
@@ -160,7 +160,7 @@ func TestAnOverdueTaskReportsWhetherItIsConnected(t *testing.T) {
 func TestSocketsOfARunningTask(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, task := newRoutedFixture(t, "0.0.0.0:80")
-		f.setServiceLabel(cluster.LabelReading, "") // the mode swarm does not wait
+		f.setServiceLabel(cluster.LabelCompatMode, "") // the mode swarm does not wait
 		f.startAgent()
 		f.createTasks(task)
 		since := f.waitForState("a", swarm.TaskStateRunning).Timestamp
@@ -202,7 +202,7 @@ func TestAFailingHealthCheckIsExplainedEarly(t *testing.T) {
 			}
 
 			task := taskWithHealthCheck()
-			task.IsPatient = isPatient
+			task.IgnoresHealthUntilReady = isPatient
 			task.Spec.ContainerSpec.Args = []string{"sleep"}
 			task.Spec.ContainerSpec.Healthcheck.Test = []string{"CMD", "print noise; print curl:\x1bnot found; exit 127"}
 
@@ -322,7 +322,7 @@ func TestFindingsOfTasksThatExit(t *testing.T) {
 func TestReadinessDuringARollout(t *testing.T) {
 	for name, edit := range map[string]func(*cluster.ServiceChange){
 		"a canary serves the route of its own revision": func(c *cluster.ServiceChange) {
-			c.ID, c.Progress = "svc", cluster.ChangeOnTrial
+			c.ID, c.Progress = "svc", cluster.ChangeInCanary
 			c.Spec.Labels["shoal.http"] = "a.test=80"
 		},
 		"a later service listens in the task's namespace": func(c *cluster.ServiceChange) {

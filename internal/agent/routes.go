@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// This file sends a task the requests by which a deploy checks its routes. Package routecheck chooses them.
+// This file sends a task the requests by which a deploy checks its routes. Package readiness chooses them.
 
 const (
 	// A route is judged only if it has answered within baselineTimeout before. answerTimeout is much longer, so that a

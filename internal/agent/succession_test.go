@@ -71,7 +71,7 @@ func TestTheDefaultOrderMakesNoSecondWriter(t *testing.T) {
 		task := newTask(id, 0)
 		task.KeepsData = true
 		task.Labels = map[string]string{
-			cluster.LabelReading: "compose",
+			cluster.LabelCompatMode: "compose",
 		}
 		task.Spec.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data", Target: "/v"}}
 		return task

@@ -49,14 +49,15 @@ type CanarySettings struct {
 // Canary is the state of an update with canaries, from when it is stored until its rollout ends. Meanwhile the
 // service's PreviousSpec does not change. It passes through three phases:
 //
-//  1. It is zero while the service is held or has no replicas.
-//  2. During the trial ([Service.OnTrial]), only the canaries have the new template.
+//  1. It is zero while the service waits for its hooks or has no replicas.
+//  2. During the canary phase ([Service.InCanaryPhase]), only the canaries have the new template.
 //  3. After the promotion, the template is rolled out as any other, and the canaries serve until that ends.
 type Canary struct {
-	// StartedAt is when the trial began. Another value means another trial, whose time and scores start again.
+	// StartedAt is when the canary phase began. Another value means another canary phase, whose time and scores start
+	// again.
 	StartedAt time.Time `json:"StartedAt,omitzero"`
-	// Tasks is the number of canaries, and Share the probability with which the edge draws them for a request. Both
-	// are fixed when the trial begins.
+	// Tasks is the number of canaries, and Share the probability with which the edge draws them for a request. Both are
+	// fixed when the canary phase begins.
 	Tasks int     `json:",omitempty"`
 	Share float64 `json:",omitempty"`
 	// Promotion says how the canaries were promoted, as in "promoted by hand". It is empty until then.
@@ -66,8 +67,8 @@ type Canary struct {
 // AwaitsPromotion reports whether the service's template is kept from its ordinary slots until canaries are promoted.
 func (s *Service) AwaitsPromotion() bool { return s.Canary != nil && s.Canary.Promotion == "" }
 
-// OnTrial reports whether the service's canaries are meant to run and to be judged.
-func (s *Service) OnTrial() bool { return s.AwaitsPromotion() && !s.Canary.StartedAt.IsZero() }
+// InCanaryPhase reports whether the service's canaries are meant to run and to be judged.
+func (s *Service) InCanaryPhase() bool { return s.AwaitsPromotion() && !s.Canary.StartedAt.IsZero() }
 
 // IsCanary reports whether the task is an extra one, with which an update tries its template.
 func (t *Task) IsCanary() bool { return t.Canary }

@@ -94,7 +94,7 @@ func (c Checkpoint) AsDeleted(cause string) DeletedCheckpoint {
 }
 
 // StackState is what a stack ran when its data was copied or set aside, as far as that differs from its last live
-// revision: after changes by hand, rotations, and what failed revisions have left.
+// revision: after manual changes, rotations, and what failed revisions have left.
 type StackState struct {
 	// ID is a hash of the rest, so restore points with equal states share one.
 	ID string
@@ -240,7 +240,7 @@ type VolumeSwap struct {
 	HoldsDump bool `json:",omitempty"`
 }
 
-// HasSwapped reports whether the restored data counts, so that there is no way back but another restore.
+// HasSwapped reports whether the restored data counts, so that only another restore can undo it.
 func (r *DataRestore) HasSwapped() bool {
 	return r.Phase == PhaseInstalling || r.Phase == PhaseStarting
 }

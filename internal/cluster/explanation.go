@@ -37,9 +37,11 @@ type Explanation struct {
 
 // CanaryProgress tells how far an update with canaries is. The leader computes it on request.
 type CanaryProgress struct {
-	// Canary is the service's record of the update. Its StartedAt is zero while the service is held or has no replicas.
+	// Canary is the service's record of the update. Its StartedAt is zero while the service waits for its hooks or has
+	// no replicas.
 	Canary
-	// Standing holds the counts and the time since the trial began or the leader changed. It is zero after a promotion.
+	// Standing holds the counts and the time since the canary phase began or the leader changed. It is zero after a
+	// promotion.
 	Standing verdict.Standing
 	// Running counts the canaries that run.
 	Running int

@@ -7,7 +7,7 @@ type Finding struct {
 	// container: bind to 0.0.0.0". It names the values involved, and what to do.
 	Message string
 	// IsOverdue means that the task's node would have stopped it by now, and has left it running: it is past its
-	// [ReadyTimeout] and [Task.IsSpared], or it [Task.IsUnhealthy].
+	// [ReadyTimeout] and [Task.SurvivesReadyTimeout], or it [Task.IsUnhealthy].
 	// For a route, the task has failed it for too long.
 	IsOverdue bool `json:",omitempty"`
 

@@ -116,11 +116,11 @@ type FollowState string
 
 // The values of FollowState. It is empty until there is a commit.
 const (
-	FollowDeploying  FollowState = "deploying" // it is fetched, built and applied
-	FollowRollingOut FollowState = "rolling out"
-	FollowOnTrial    FollowState = "on trial" // its canaries wait for a user, or for longer than a deploy may take
-	FollowDeployed   FollowState = "deployed"
-	FollowFailed     FollowState = "failed"
+	FollowDeploying     FollowState = "deploying" // it is fetched, built and applied
+	FollowRollingOut    FollowState = "rolling out"
+	FollowInCanaryPhase FollowState = "on trial" // its canaries wait for a user, or for longer than a deploy may take
+	FollowDeployed      FollowState = "deployed"
+	FollowFailed        FollowState = "failed"
 	// FollowSuperseded is only for a [FollowAttempt]: a new commit, a sync or a new leader came before its result.
 	FollowSuperseded FollowState = "superseded"
 )

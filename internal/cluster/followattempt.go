@@ -20,7 +20,7 @@ type FollowAttempt struct {
 	MissingVariables []string `json:",omitempty"`
 	// Variables identifies the version of the stack's stored variables when the attempt began.
 	Variables string `json:",omitempty"`
-	// NeedsAllow lists the kinds of loss for which a safety check has refused the commit.
+	// NeedsAllow lists the kinds of destructive change for which a safety check has refused the commit.
 	NeedsAllow []string `json:",omitempty"`
 
 	// Address is the URL of the deployed site, if the stack has one.

@@ -17,8 +17,8 @@ import (
 // The container labels that hold a service's hooks, each as a JSON list of [Hook]. As container labels they are part
 // of the task template.
 const (
-	// LabelPreStart lists the steps that run once, in order and each as a side task, before the service's tasks get a
-	// new template; see [Hold].
+	// LabelPreStart lists the pre-start hooks, which run once, in order and each as a side task, before the service's
+	// tasks get a new template; see [HookWait].
 	LabelPreStart = "shoal.pre-start"
 	// LabelPostStart lists the commands that run in each task's container before the task counts as running.
 	LabelPostStart = "shoal.post-start"
@@ -35,9 +35,10 @@ const maxHooks = 32
 // Hook is a command that runs at a point in a service's life. Its JSON keys are those of Compose. What it leaves
 // unset is the service's.
 type Hook struct {
-	// Command is run without a shell. A step passes it to its image's entrypoint, and needs none if it has an Image.
+	// Command is run without a shell. A pre-start hook passes it to its image's entrypoint, and needs none if it has an
+	// Image.
 	Command []string `json:"command,omitempty"`
-	// Image is for steps only.
+	// Image is only for pre-start hooks.
 	Image      string `json:"image,omitempty"`
 	User       string `json:"user,omitempty"`
 	WorkingDir string `json:"working_dir,omitempty"`
@@ -170,8 +171,8 @@ func FindPrivilegedHook(template *swarm.TaskSpec) string {
 	return ""
 }
 
-// StepImages returns the images that a template's steps name. They are in use like its own.
-func StepImages(template *swarm.TaskSpec) (images []string) {
+// HookImages returns the images that a template's pre-start hooks name. They are in use like its own.
+func HookImages(template *swarm.TaskSpec) (images []string) {
 	for _, step := range HooksOf(template, LabelPreStart) {
 		if step.Image != "" {
 			images = append(images, step.Image)

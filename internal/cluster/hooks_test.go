@@ -39,7 +39,7 @@ func TestAStepOverridesItsService(t *testing.T) {
 		Labels:  map[string]string{cluster.LabelPreStart: `[{"command":["up"],"user":"root","environment":["A=3"]}]`},
 	}
 
-	task := cluster.NewStepTask(svc, 1, "id", time.Now())
+	task := cluster.NewHookTask(svc, 1, "id", time.Now())
 	c := task.Spec.ContainerSpec
 	if task.Name() != "web.pre-start.1" || task.SideCommand() != "up" || c.Image != "app:1" || c.User != "root" ||
 		!slices.Equal(c.Env, []string{"AB=2", "A=3"}) || len(c.Labels) > 0 || task.Spec.Networks[0].Aliases != nil {

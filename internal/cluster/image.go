@@ -239,8 +239,8 @@ func SplitDigest(image string) (tag, digest string) {
 // ShortDigest returns a digest with only the twelve digits that Docker shows.
 func ShortDigest(digest string) string { return digest[:min(len(digest), len("sha256:")+12)] }
 
-// ImageRefs yields the references of all images that a task spec names: its container's first, then those of its
-// mounts and steps.
+// ImageRefs yields the references of all images that a task spec names: its container's first, then those of its mounts
+// and pre-start hooks.
 func ImageRefs(t *swarm.TaskSpec) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		if t.ContainerSpec == nil || !yield(t.ContainerSpec.Image) {
@@ -253,7 +253,7 @@ func ImageRefs(t *swarm.TaskSpec) iter.Seq[string] {
 			}
 		}
 
-		for _, ref := range StepImages(t) {
+		for _, ref := range HookImages(t) {
 			if !yield(ref) {
 				return
 			}

@@ -6,7 +6,7 @@ import (
 )
 
 // Inputs is what a deploy has read besides its Compose files, and where those came from. It holds names, and never a
-// value. The next deploy is compared with it; see package control/losses.
+// value. The next deploy is compared with it; see package control/stack/destructive.
 type Inputs struct {
 	// Variables lists every variable that the Compose files use, also those that are not set.
 	Variables []InputVariable `json:",omitempty"`

@@ -66,12 +66,13 @@ type Lock struct {
 	Exceptions []LockException `json:",omitempty"`
 }
 
-// LockException is an open way past a lock that was there before it, or that a person has unlocked.
+// LockException is a route or port that bypasses a lock and is allowed to: it was there before the lock, or a user has
+// unlocked it.
 type LockException struct {
-	// Way is a scheme and a router's rule, an open path of the sign-in, or an address beside the lock's own.
-	Way     string
+	// Bypass is a scheme and a router's rule, an open path of the sign-in, or an address beside the lock's own.
+	Bypass  string `json:"Way"`
 	Service string
-	// IsBeside means that the way leads to the same port of a container by another address.
+	// IsBeside means that the bypass leads to the same port of a container by another address.
 	IsBeside bool `json:",omitempty"`
 }
 

@@ -100,8 +100,8 @@ type Service struct {
 	// Met lists the dependencies that have been met once and are never waited for again; see
 	// [Service.UnmetDependencies].
 	Met []string `json:",omitempty"`
-	// Held is set while the template waits for its steps or its dependencies.
-	Held *Hold `json:",omitempty"`
+	// HookWait is set while the template waits for its pre-start hooks or its dependencies.
+	HookWait *HookWait `json:"Held,omitempty"`
 	// Canary is set while an update with canaries is under way.
 	Canary *Canary `json:",omitempty"`
 	// Pulled holds the digest that a registry has given for each image reference, with the service's own login. It
@@ -182,12 +182,12 @@ type Task struct {
 	Side *Side `json:",omitempty"`
 	// Moving marks a task that is being replaced by one on another node, for a rebalance or a start-first drain.
 	Moving bool `json:",omitempty"`
-	// Canary marks an extra task with a template on trial, in a slot of its own.
+	// Canary marks an extra task with a template in its canary phase, in a slot of its own.
 	Canary bool `json:",omitempty"`
-	// KeepsData makes the node keep its anonymous volumes for the slot's next task; see [WithSlotVolumes]. IsPatient keeps
-	// its health check from ending it before it has passed once.
-	KeepsData bool `json:",omitempty"`
-	IsPatient bool `json:",omitempty"`
+	// KeepsData makes the node keep its anonymous volumes for the slot's next task; see [WithSlotVolumes].
+	// IgnoresHealthUntilReady keeps a failing health check from stopping the task until the check has passed once.
+	KeepsData               bool `json:",omitempty"`
+	IgnoresHealthUntilReady bool `json:"IsPatient,omitempty"`
 	// Resumes marks a task that continues a replica after its sleep. Besides the Files of the earlier container, it
 	// gets that container's image, anonymous volumes and log.
 	Resumes bool `json:",omitempty"`
@@ -197,9 +197,9 @@ type Task struct {
 	// TakesVIP makes the service's virtual addresses the task's own, so that a replica keeps its addresses. Such tasks
 	// have one slot, and never run at the same time.
 	TakesVIP bool `json:",omitempty"`
-	// IsSpared keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task has a changed
-	// image, whose entry point may be migrating data.
-	IsSpared bool `json:",omitempty"`
+	// SurvivesReadyTimeout keeps the node from killing a task that is still starting at its [ReadyTimeout]. The task
+	// has a changed image, whose entry point may be migrating data.
+	SurvivesReadyTimeout bool `json:"IsSpared,omitempty"`
 	// IsProbe marks a task that is prepared but never started, because the real container cannot be created while the
 	// Predecessor runs. The task that then replaces the probe prefers its node, which is ProbedNode.
 	IsProbe    bool   `json:",omitempty"`
@@ -333,7 +333,7 @@ func (s *Service) MergeState(from Object) {
 	s.Rebalancing = f.Rebalancing
 	s.Scale = f.Scale
 	s.Met = f.Met
-	s.Held = f.Held
+	s.HookWait = f.HookWait
 	s.Canary = f.Canary
 	s.Pulled = f.Pulled
 	s.Tag = f.Tag

@@ -19,7 +19,7 @@ const (
 	MaxCheckedPath   = 256
 )
 
-// RouteCheck is a rollout's check that the routes of one service still answer. Package routecheck owns it.
+// RouteCheck is a rollout's check that the routes of one service still answer. Package readiness owns it.
 type RouteCheck struct {
 	Service string
 	// OldTask is the ID of a task that ran at the submission, if any. Its node sends it the requests of Before.

@@ -19,7 +19,7 @@ type SideKind string
 
 // The kinds of side task.
 const (
-	SidePreStart SideKind = "pre-start" // a step of [LabelPreStart]
+	SidePreStart SideKind = "pre-start" // a hook of [LabelPreStart]
 	SideRun      SideKind = "run"       // a user's one-off command
 )
 
@@ -28,8 +28,8 @@ const (
 // restart. Its desired state is complete while it may run.
 type Side struct {
 	Kind SideKind
-	// Step is a step's place in its list, from 1.
-	Step int `json:",omitempty"`
+	// Hook is the position of a pre-start hook in its list, from 1.
+	Hook int `json:"Step,omitempty"`
 	// Slot is the replica whose volumes the task uses; see [Task.DataSlot].
 	Slot int `json:",omitempty"`
 	// ConsoleSize is the height and width with which the terminal of a one-off command begins.
@@ -38,17 +38,17 @@ type Side struct {
 
 // String returns what follows the service's name in the task's: "pre-start.2" or "run".
 func (s *Side) String() string {
-	if s.Step == 0 {
+	if s.Hook == 0 {
 		return string(s.Kind)
 	}
-	return string(s.Kind) + "." + strconv.Itoa(s.Step)
+	return string(s.Kind) + "." + strconv.Itoa(s.Hook)
 }
 
 // IsSide reports whether the task is a side task, and so no replica.
 func (t *Task) IsSide() bool { return t.Side != nil }
 
-// IsStep reports whether the task runs a step of [LabelPreStart].
-func (t *Task) IsStep() bool { return t.IsSide() && t.Side.Kind == SidePreStart }
+// IsHook reports whether the task runs a hook of [LabelPreStart].
+func (t *Task) IsHook() bool { return t.IsSide() && t.Side.Kind == SidePreStart }
 
 // DataSlot returns the slot whose volumes the task uses, and that templates expand to. A side task borrows the first.
 func (t *Task) DataSlot() int {
@@ -107,10 +107,10 @@ func NewSideTask(svc *Service, side Side, id string, now time.Time) *Task {
 	return t
 }
 
-// NewStepTask returns the side task for a step of the service's own template, which is numbered from 1.
-func NewStepTask(svc *Service, number int, id string, now time.Time) *Task {
+// NewHookTask returns the side task for a hook of the service's own template, which is numbered from 1.
+func NewHookTask(svc *Service, number int, id string, now time.Time) *Task {
 	step := HooksOf(&svc.Spec.TaskTemplate, LabelPreStart)[number-1]
-	t := NewSideTask(svc, Side{Kind: SidePreStart, Step: number}, id, now)
+	t := NewSideTask(svc, Side{Kind: SidePreStart, Hook: number}, id, now)
 
 	// The service's entrypoint would start its server.
 	c := t.Spec.ContainerSpec

@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// A slot volume is what the reading "compose" makes of an anonymous volume, or of an image's VOLUME: a volume that is
+// A slot volume is what the mode "compose" makes of an anonymous volume, or of an image's VOLUME: a volume that is
 // named after its service, slot and path, such as shop_db.1.var.lib.mysql.
 
 const slotInName = ".{{.Task.Slot}}."

@@ -36,9 +36,9 @@ type Stack struct {
 	// States holds what the stack's restore points name.
 	States   []StackState  `json:",omitempty"`
 	Replaced *ReplacedData `json:",omitempty"`
-	// HandRestrictions holds what people had closed by hand in services that were removed since. For it, the record
-	// outlasts the stack's revisions.
-	HandRestrictions []HandRestriction `json:",omitempty"`
+	// SavedRestrictions holds the restrictions that were set with `service update` on services that have been removed
+	// since. For them, the record outlasts the stack's revisions.
+	SavedRestrictions []SavedRestriction `json:"HandRestrictions,omitempty"`
 	// LoopbackPorts and Former are from version 0.7.0. The upgrade turns them into [Locks].
 	LoopbackPorts []LoopbackPort  `json:",omitempty"`
 	Former        []FormerService `json:",omitempty"`
@@ -80,15 +80,16 @@ type LoopbackPort struct {
 	Published uint32 `json:",omitempty"`
 }
 
-// HandRestriction is a part of a service's exposure that was narrowed by hand. It applies while the stack has no
-// service of that name.
-type HandRestriction struct {
+// SavedRestriction is a limit on a service's ports, routes or egress that was set with `service update`. It survives
+// the service's removal, so that the next deploy does not open the port again.
+type SavedRestriction struct {
 	// Service is the service's full name.
 	Service string
 	// Part is "ports", "routes" or "egress".
 	Part string
-	// Deployed is that part as the live revision had it, and ByHand as the service had it.
-	Deployed, ByHand ExposureSettings
+	// Deployed is that part as the live revision had it, and Manual as the service had it.
+	Deployed ExposureSettings
+	Manual   ExposureSettings `json:"ByHand"`
 }
 
 // ExposureSettings is the stored form of a part of an [Exposure].
@@ -121,11 +122,11 @@ func (f FormerService) Spec(stack string) swarm.ServiceSpec {
 }
 
 // KeepsRestrictions reports whether the stack has restrictions that the next deploy applies beyond its files.
-func (s *Stack) KeepsRestrictions() bool { return len(s.HandRestrictions) > 0 }
+func (s *Stack) KeepsRestrictions() bool { return len(s.SavedRestrictions) > 0 }
 
 // OutlastsRevisions reports whether the record must stay when the stack is removed.
 func (s *Stack) OutlastsRevisions() bool {
-	return len(s.HandRestrictions)+len(s.LoopbackPorts)+len(s.Former)+len(s.Project.Mounted) > 0 ||
+	return len(s.SavedRestrictions)+len(s.LoopbackPorts)+len(s.Former)+len(s.Project.Mounted) > 0 ||
 		s.KeptHistory != nil
 }
 
@@ -224,12 +225,12 @@ type RevisionState string
 
 // The states of a revision.
 const (
-	RevisionMigrating  RevisionState = "migrating"  // its steps have yet to succeed
-	RevisionTrial      RevisionState = "trial"      // its canaries have yet to be promoted
+	RevisionMigrating  RevisionState = "migrating"  // its hooks have yet to succeed
+	RevisionCanary     RevisionState = "trial"      // its canaries have yet to be promoted
 	RevisionRolling    RevisionState = "rolling"    // services are being updated, or taken back
 	RevisionLive       RevisionState = "live"       // all its services have come up, and no later revision has
 	RevisionFailed     RevisionState = "failed"     // it has stopped, or was taken back
-	RevisionSuperseded RevisionState = "superseded" // by a later revision, or by a change by hand
+	RevisionSuperseded RevisionState = "superseded" // by a later revision, or by a manual change
 )
 
 // HasEnded reports whether the swarm has finished its work on a revision in this state.
@@ -317,7 +318,7 @@ type Rollout struct {
 	Author Author
 	// IsStaged means that the changes wait for each other. Otherwise they are made side by side.
 	IsStaged bool `json:",omitempty"`
-	// IsRollback means that no step runs and no canary.
+	// IsRollback means that no pre-start hook runs, and no canary.
 	IsRollback bool `json:",omitempty"`
 	// FollowsUnsafeAttempt means that an earlier rollout of the same revision has not [Outcome.LeftDataAlone].
 	FollowsUnsafeAttempt bool `json:",omitempty"`
@@ -376,8 +377,8 @@ const (
 	StageFetch        Stage = "fetch"        // a restore fetches the data,
 	StageStop         Stage = "stop"         // stops the services,
 	StageSwap         Stage = "swap"         // and replaces the volumes' data
-	StageDependencies Stage = "dependencies" // what the steps depend on
-	StageSteps        Stage = "steps"        // pre_start, and services whose completion others await
+	StageDependencies Stage = "dependencies" // what the hooks depend on
+	StageHooks        Stage = "steps"        // pre_start, and services whose completion others await
 	StageCanaries     Stage = "canaries"     // with what they depend on
 	StageServices     Stage = "services"
 	StagePruning      Stage = "pruning"
@@ -389,10 +390,10 @@ type Progress int
 // The values of [Progress], in their order.
 const (
 	ChangeWaits Progress = iota
-	// ChangeHeld and ChangeOnTrial mean that the service has the new template, for its steps or its canaries, and
+	// ChangeInHooks and ChangeInCanary mean that the service has the new template, for its hooks or its canaries, and
 	// still its earlier ports, routes and replicas.
-	ChangeHeld
-	ChangeOnTrial
+	ChangeInHooks
+	ChangeInCanary
 	ChangeMade
 )
 
@@ -415,9 +416,9 @@ type ServiceChange struct {
 	// Repeats means that the service is updated even if it has the spec: a job runs, or a paused update resumes.
 	Repeats bool `json:",omitempty"`
 
-	// Stage is when the service's replicas get the spec. Its own steps run before that.
+	// Stage is when the service's replicas get the spec. Its own hooks run before that.
 	Stage       Stage
-	HasSteps    bool `json:",omitempty"`
+	HasHooks    bool `json:"HasSteps,omitempty"`
 	HasCanaries bool `json:",omitempty"`
 	// IsAwaited means that other services wait for this one to complete.
 	IsAwaited bool `json:",omitempty"`

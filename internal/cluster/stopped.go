@@ -32,10 +32,10 @@ func (s *Service) WasStoppedDuring(r *Rollout) bool {
 	return true
 }
 
-// StartsAfterHold reports whether the service is held, and gets no replica until the hold has ended: it is new, or it
-// was stopped. Its PreviousSpec is then only the target of a rollback.
-func (s *Service) StartsAfterHold() bool {
-	return s.Held != nil && (s.PreviousSpec == nil || IsStopped(s.PreviousSpec))
+// StartsAfterHooks reports whether the service waits for its hooks or dependencies, and gets no replica until then: it
+// is new, or it was stopped. Its PreviousSpec is then only the target of a rollback.
+func (s *Service) StartsAfterHooks() bool {
+	return s.HookWait != nil && (s.PreviousSpec == nil || IsStopped(s.PreviousSpec))
 }
 
 // SpecBeforeUpdate returns the spec from which the latest update takes the service's tasks, or nil. After a restart

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/holdings"
+	"shoal.dev/shoal/internal/control/offboarding"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -93,7 +93,7 @@ func (c *Control) RemoveAccount(ctx context.Context, r cluster.AccountRequest) e
 // ReportRevocation runs a change that may take roles from the account or person with the name, and returns what became
 // of their credentials.
 func (c *Control) ReportRevocation(ctx context.Context, name string, change func() error) (shoalapi.Revocation, error) {
-	m, before, err := c.readSnapshot(ctx)
+	m, before, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return shoalapi.Revocation{}, err
 	}
@@ -109,17 +109,17 @@ func (c *Control) ReportRevocation(ctx context.Context, name string, change func
 		return shoalapi.Revocation{}, nil
 	}
 	if wasApplied {
-		return holdings.Unknown(), nil
+		return offboarding.Unknown(), nil
 	}
 
-	return holdings.Describe(before, m.Store.Snapshot(), name, m.Store.Now()), nil
+	return offboarding.Describe(before, m.Store.Snapshot(), name, m.Store.Now()), nil
 }
 
 // setCreator records that the person in ctx makes the account's token, invitation or grant.
 func setCreator(ctx context.Context, tx *store.Tx, a *cluster.Account) (err error) {
 	who, _ := roles.PersonFrom(ctx)
 	a.CreatedBy = who.Name
-	a.CreatorAccount, err = holdings.CreatorAccount(tx.Snapshot, who)
+	a.CreatorAccount, err = offboarding.CreatorAccount(tx.Snapshot, who)
 	return err
 }
 

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
-	"shoal.dev/shoal/internal/control/holdings"
+	"shoal.dev/shoal/internal/control/offboarding"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/visible"
 )
@@ -47,7 +47,7 @@ func onBehalfOf(
 			}
 		}
 
-		holdings.End(tx, who, events, now())
+		offboarding.End(tx, who, events, now())
 		if audit.GetsEntries(ctx) {
 			audit.Record(tx, who)
 		}
@@ -67,7 +67,7 @@ func withoutHiddenNames(who roles.Person, snap *store.Snapshot, e store.Event, r
 
 // Activity lists the audit entries that the person in ctx may see, newest first.
 func (c *Control) Activity(ctx context.Context, q cluster.AuditQuery) ([]*cluster.Audit, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (c *Control) RecordEvent(ctx context.Context, event audit.Limited) error {
 		return ctx.Err()
 	}
 
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (c *Control) allowInside(ctx context.Context, ref, action, detail string) e
 
 // Write runs [Manager.Update] after a read barrier, for changes that succeed without writing if there is nothing to do.
 func (c *Control) Write(ctx context.Context, fn func(*store.Tx) error) error {
-	m, _, err := c.readSnapshot(ctx)
+	m, _, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}

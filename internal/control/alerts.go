@@ -25,7 +25,7 @@ const (
 
 // Alerts lists the firing and pending alerts and, if withCleared is set, the recently cleared ones.
 func (c *Control) Alerts(ctx context.Context, withCleared bool) (*cluster.AlertList, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (m *Manager) addUnrecordedAlert(snap *store.Snapshot, list *cluster.AlertLi
 
 // AlertRules lists the built-in rules, then those of users.
 func (c *Control) AlertRules(ctx context.Context) (rules []cluster.AlertRuleStatus, err error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +136,7 @@ func (c *Control) RemoveAlertRule(ctx context.Context, name string) error {
 
 // Silences lists the silences that have not ended, in the order in which they will.
 func (c *Control) Silences(ctx context.Context) (active []cluster.Silence, err error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

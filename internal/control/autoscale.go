@@ -80,7 +80,7 @@ func applyManualScale(s, old *cluster.Service, isDeploy bool, now time.Time) (wa
 
 // Autoscale returns a service's autoscaling status, or InvalidArgument if it is scaled manually.
 func (c *Control) Autoscale(ctx context.Context, ref string) (*shoalapi.ServiceScale, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ const (
 
 // BackupPlaces lists the backup places by name.
 func (c *Control) BackupPlaces(ctx context.Context) ([]cluster.BackupPlaceSpec, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (c *Control) BackupPlaces(ctx context.Context) ([]cluster.BackupPlaceSpec, 
 
 // BackupAccess returns a place with its password and key.
 func (c *Control) BackupAccess(ctx context.Context, name string) (cluster.BackupAccess, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return cluster.BackupAccess{}, err
 	}

@@ -40,7 +40,7 @@ func (c *Control) CheckBuild(ctx context.Context, stack string, b *shoalapi.Buil
 
 // Builders chooses the platforms and the nodes for the build of a service with these constraints.
 func (c *Control) Builders(ctx context.Context, stack string, constraints []string) (*shoalapi.Builders, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (c *Control) Builders(ctx context.Context, stack string, constraints []stri
 
 // AllowBuilder checks that the person in ctx may have a node build a service's image, and records that they did.
 func (c *Control) AllowBuilder(ctx context.Context, nodeID, stack, service string) error {
-	m, _, err := c.readSnapshot(ctx)
+	m, _, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (c *Control) AllowBuilder(ctx context.Context, nodeID, stack, service strin
 // ConfineBuild returns the egress of a stack's build on a node, "" for any, or an error if the stack's policy rules
 // that node out. It binds admins too, and works without a leader.
 func (c *Control) ConfineBuild(ctx context.Context, nodeID, stack string) (egress string, err error) {
-	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
+	_, snap, err := c.ReadSnapshot(AllowStale(ctx, new(atomic.Bool)))
 	if err := cmp.Or(err, roles.Require(ctx, roles.Deploy, stack)); err != nil {
 		return "", err
 	}

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
@@ -247,8 +247,8 @@ func TestStepsRunBeforeCanaries(t *testing.T) {
 		r.want("web.1=1")
 
 		r.rollBack("web")
-		if s := r.service("web"); s.Canary != nil || s.Held != nil {
-			t.Errorf("got %+v and %+v after the rollback", s.Canary, s.Held)
+		if s := r.service("web"); s.Canary != nil || s.HookWait != nil {
+			t.Errorf("got %+v and %+v after the rollback", s.Canary, s.HookWait)
 		}
 	})
 	t.Run("a promotion does not skip them", func(t *testing.T) {
@@ -358,7 +358,7 @@ func TestAFollowedTagWaitsForItsCanaries(t *testing.T) {
 	follow := func(r *releases, c string) {
 		r.Helper()
 		found := []tagcheck.Finding{{Service: r.service("web"), Digest: digest(c)}}
-		if err := stacks.New(r.control).FollowTags(r.Context(), found); err != nil {
+		if err := stack.New(r.control).FollowTags(r.Context(), found); err != nil {
 			r.Fatal(err)
 		}
 		r.Settle()

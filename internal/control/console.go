@@ -21,7 +21,7 @@ import (
 
 // Team describes the team's console as far as the records show it.
 func (c *Control) Team(ctx context.Context) (*cluster.Team, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func certificateProblems(snap *store.Snapshot, spec cluster.ConsoleSpec, now tim
 // ServeConsole makes the managers serve a team's console, or replaces its settings. A self-signed console without a
 // host takes the address of this manager.
 func (c *Control) ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) error {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@
 // records. It owns the spec part of Service and Swarm records, the user's part of Node records, and the claims on
 // names and user-chosen ports.
 //
-// Package stacks builds deploys of whole stacks on it. For that, the write of a service is also offered in two halves:
+// Package stack builds deploys of whole stacks on it. For that, the write of a service is also offered in two halves:
 // the lookups, and the transaction (stackservices.go).
 //
 // It finds and shows only what package visible lets the person in the context see (lookup.go).
@@ -136,9 +136,9 @@ func (c *Control) ActiveManager() (*Manager, error) {
 	return nil, errdefs.ErrUnavailable.WithMessage(*c.inactiveReason.Load())
 }
 
-// readSnapshot returns the manager and a snapshot that includes every acknowledged write. See [AllowStale] for the
+// ReadSnapshot returns the manager and a snapshot that includes every acknowledged write. See [AllowStale] for the
 // exception.
-func (c *Control) readSnapshot(ctx context.Context) (*Manager, *store.Snapshot, error) {
+func (c *Control) ReadSnapshot(ctx context.Context) (*Manager, *store.Snapshot, error) {
 	m, err := c.ActiveManager()
 	if err != nil {
 		return nil, nil, err
@@ -158,7 +158,7 @@ func (c *Control) readSnapshot(ctx context.Context) (*Manager, *store.Snapshot, 
 
 // Snapshot returns all records of the swarm, including every acknowledged write.
 func (c *Control) Snapshot(ctx context.Context) (*store.Snapshot, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	return snap, err
 }
 

@@ -117,7 +117,7 @@ func holdsOwnToken(snap *store.Snapshot, encoded string) bool {
 
 // addStepLogins lends the login for a template's image to those images of its steps that are in the same registry.
 func addStepLogins(auth map[string]string, t *swarm.TaskSpec) {
-	for _, image := range cluster.StepImages(t) {
+	for _, image := range cluster.HookImages(t) {
 		own := t.ContainerSpec.Image
 		login := auth[cluster.Repository(own)]
 		if login != "" && cluster.Registry(image) == cluster.Registry(own) && auth[cluster.Repository(image)] == "" {

@@ -13,8 +13,8 @@ func TestShownDefaultsDoNotPassForTheUsersOwn(t *testing.T) {
 	for _, config := range []*swarm.UpdateConfig{nil, {Parallelism: 2}} {
 		spec := swarm.ServiceSpec{UpdateConfig: config}
 		spec.Labels = map[string]string{
-			cluster.LabelReading: "compose",
-			"shoal.http":         "shop.example.com:80",
+			cluster.LabelCompatMode: "compose",
+			"shoal.http":            "shop.example.com:80",
 		}
 
 		shown := WithStoredDefaults(spec)

@@ -33,7 +33,7 @@ type DNSPublisher interface {
 
 // DNS describes the zones and names. Only the leader knows the leases.
 func (c *Control) DNS(ctx context.Context) (*cluster.DNSStatus, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (c *Control) DNS(ctx context.Context) (*cluster.DNSStatus, error) {
 
 // PutDNSZone adds a zone or replaces its settings, if they work.
 func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) error {
-	m, snap, err := c.readSnapshot(ctx) // the check must see a secret that was just created
+	m, snap, err := c.ReadSnapshot(ctx) // the check must see a secret that was just created
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (c *Control) ReclaimDNSName(ctx context.Context, name string) error {
 
 // CheckReclaim returns the canonical form of a name and its zone, if [Control.ReclaimDNSName] may be tried.
 func (c *Control) CheckReclaim(ctx context.Context, text string) (name, zone string, err error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return "", "", err
 	}

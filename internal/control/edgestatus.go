@@ -26,7 +26,7 @@ const (
 
 // Edge describes the edge as far as the records show it.
 func (c *Control) Edge(ctx context.Context) (*cluster.EdgeStatus, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -21,7 +21,7 @@ const maxSwitchFailures = 20
 
 // Encryption tells which traffic between nodes is encrypted, and how far a switch is.
 func (c *Control) Encryption(ctx context.Context) (*shoalapi.SwarmEncryption, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 // Fork returns a Control that works on a copy of the swarm's records, including every acknowledged write. It
 // validates and applies requests as c does, without affecting c.
 func (c *Control) Fork(ctx context.Context) (*Control, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/control/tagcheck"
 )
 
@@ -152,7 +152,7 @@ func TestAWithdrawnGrant(t *testing.T) {
 			s.UpdateStatus = nil
 			w.put(store.PutState(s))
 			found := []tagcheck.Finding{{Service: s, Digest: "sha256:" + strings.Repeat("7", 64)}}
-			w.want(stacks.New(w.Control).FollowTags(t.Context(), found), "")
+			w.want(stack.New(w.Control).FollowTags(t.Context(), found), "")
 			if got := w.storedService("shop_web").TagStatus().Newer; got != found[0].Digest {
 				t.Errorf("got the newer image %q, want %s noted and not taken", got, found[0].Digest)
 			}

@@ -53,7 +53,7 @@ func (m *Manager) calledManager(ctx context.Context) string {
 
 // SwarmImages lists the swarm's images, the newest first. A stack other than "" selects those made for it.
 func (c *Control) SwarmImages(ctx context.Context, stack string) ([]shoalapi.SwarmImage, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func describeImages(snap *store.Snapshot) func(*cluster.Image) shoalapi.SwarmIma
 
 // AddImage makes an image that is on nodes the swarm's, or adds names and a source to one that is already.
 func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalapi.SwarmImage, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

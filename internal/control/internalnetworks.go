@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/destructive"
 )
 
 // JoinsMesh reports whether a service has a route, or a port that is not in host mode. Its tasks then have outbound
@@ -39,14 +39,14 @@ func HasOnlyInternalNetworks(snap *store.Snapshot, spec *swarm.ServiceSpec, plan
 
 // findGainedOutboundAccess returns a loss if an update gives a service outbound access that its internal networks seem
 // to deny. A deploy adds the label by itself, or has a warning of its own. old may be nil.
-func findGainedOutboundAccess(snap *store.Snapshot, s, old *cluster.Service) []losses.Loss {
+func findGainedOutboundAccess(snap *store.Snapshot, s, old *cluster.Service) []destructive.Change {
 	wasClosed := old != nil && !JoinsMesh(&old.Spec) && HasOnlyInternalNetworks(snap, &old.Spec)
 	_, isChosen := s.Spec.Labels[cluster.LabelEgress]
 	if !wasClosed || isChosen || !JoinsMesh(&s.Spec) || !HasOnlyInternalNetworks(snap, &s.Spec) {
 		return nil
 	}
 
-	return []losses.Loss{{
+	return []destructive.Change{{
 		Code: check.WiderAccess,
 		Kind: shoalapi.AllowRestrictions,
 		Text: fmt.Sprintf("its port or route gives %s outbound access, although all its networks are internal",

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
-	"shoal.dev/shoal/internal/control/holdings"
+	"shoal.dev/shoal/internal/control/offboarding"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -38,7 +38,7 @@ func (c *Control) CreateJoinToken(ctx context.Context, r shoalapi.JoinTokenReque
 			return refusal("the swarm's CA is being replaced, which ends all join tokens: try again afterwards")
 		}
 
-		creator, err := holdings.CreatorAccount(tx.Snapshot, who)
+		creator, err := offboarding.CreatorAccount(tx.Snapshot, who)
 		if err != nil {
 			return err
 		}
@@ -104,7 +104,7 @@ func (c *Control) JoinTokens(ctx context.Context) ([]shoalapi.JoinTokenStatus, e
 		return nil, err
 	}
 
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -33,7 +33,7 @@ type successor struct {
 
 // KeyRotation describes the unfinished rotation of all keys, if there is one.
 func (c *Control) KeyRotation(ctx context.Context) (shoalapi.KeyRotationStatus, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return shoalapi.KeyRotationStatus{}, err
 	}
@@ -47,7 +47,7 @@ func (c *Control) ReplaceKeys(ctx context.Context, req shoalapi.KeyRotationReque
 		return refusal("this would end your own token or session halfway: run it on a manager, or over SSH")
 	}
 
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ func TestKeyRotationPausesAndNamesTheWaysBackIn(t *testing.T) {
 	addService("nightly", map[string]string{cluster.LabelSchedule: "@daily"})
 	addService("vpn", nil, "CAP_SYS_ADMIN")
 	addService("kept", map[string]string{
-		cluster.LabelReading: "compose",
+		cluster.LabelCompatMode: "compose",
 	})
 
 	follow := &cluster.Follow{ID: "shop", Owner: cluster.FollowOwner{Name: "root"}}

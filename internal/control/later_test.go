@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/control/tagcheck"
 )
 
@@ -97,9 +97,9 @@ func TestACheckOfATagSharesNoImageOfTheLeader(t *testing.T) {
 
 	s, _ := w.store.Snapshot().ServiceByName("shop_web")
 	s = cluster.ShallowCopy(s)
-	s.Held, s.UpdateStatus = nil, nil
+	s.HookWait, s.UpdateStatus = nil, nil
 	found := []tagcheck.Finding{{Service: s, Digest: testDigest.String()}}
-	w.want(stacks.New(w.Control).FollowTags(t.Context(), found), "")
+	w.want(stack.New(w.Control).FollowTags(t.Context(), found), "")
 	if img, ok := w.store.Snapshot().ImageByRef("ledger:1"); ok {
 		t.Errorf("the swarm keeps %s; want it left on the leader", img.DisplayName())
 	}

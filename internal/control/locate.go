@@ -28,7 +28,7 @@ type TaskLocation struct {
 
 // LocateNode resolves a node's ID, name or unique ID prefix. Without a leader it uses the local replica.
 func (c *Control) LocateNode(ctx context.Context, ref string) (id, name string, err error) {
-	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
+	_, snap, err := c.ReadSnapshot(AllowStale(ctx, new(atomic.Bool)))
 	if err != nil {
 		return "", "", err
 	}
@@ -59,7 +59,7 @@ func NodeDisplayName(snap *store.Snapshot, id string) string {
 // The error is NotFound if no task matches, and Conflict if the task has no container yet. Without a leader it uses
 // the local replica.
 func (c *Control) LocateTask(ctx context.Context, ref string, byTask bool) (TaskLocation, error) {
-	_, snap, err := c.readSnapshot(AllowStale(ctx, new(atomic.Bool)))
+	_, snap, err := c.ReadSnapshot(AllowStale(ctx, new(atomic.Bool)))
 	if err != nil {
 		return TaskLocation{}, err
 	}

@@ -14,10 +14,10 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
-	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/exposure"
-	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -102,7 +102,7 @@ func KeepLocks(
 	}
 	*spec = *cluster.CloneSpec(spec)
 	sentence := fmt.Sprintf("%s keeps its later %s", spec.Name,
-		text.List(losses.KeepParts(spec, current, opened)))
+		text.List(destructive.KeepParts(spec, current, opened)))
 	return append(kept, KeptLock{sentence, slices.Compact(slices.Sorted(slices.Values(addresses)))})
 }
 
@@ -128,7 +128,9 @@ func (m *Manager) keepLocksOfRequest(snap *store.Snapshot, spec *swarm.ServiceSp
 
 // DescribeVerdict returns the findings of a change's verdict. If hasFlags, the user can repeat the request with
 // --unlock. Otherwise the advice names `shoal unlock`.
-func DescribeVerdict(ctx context.Context, c exposure.Change, v exposure.Verdict, hasFlags bool) (found []losses.Loss) {
+func DescribeVerdict(
+	ctx context.Context, c exposure.Change, v exposure.Verdict, hasFlags bool,
+) (found []destructive.Change) {
 	view, stack := visible.To(ctx), cluster.StackOfLockHolder(c.Holder)
 	_, isFenced := fencedPerson(ctx)
 	findStack := func(service string) string {
@@ -140,10 +142,10 @@ func DescribeVerdict(ctx context.Context, c exposure.Change, v exposure.Verdict,
 
 	for _, o := range v.Openings {
 		if !view.SeesStack(findStack(o.Service)) {
-			o.Service = losses.HiddenService
+			o.Service = destructive.HiddenService
 		}
 
-		loss := losses.Loss{Code: check.LockedAddress, Text: describeOpening(o, c.Holder), Advice: adviseOn(o)}
+		loss := destructive.Change{Code: check.LockedAddress, Text: describeOpening(o, c.Holder), Advice: adviseOn(o)}
 		switch {
 		case o.Outcome == exposure.Unlocked:
 			loss.Code, loss.Advice = check.OpenAddress, ""
@@ -170,7 +172,7 @@ func DescribeVerdict(ctx context.Context, c exposure.Change, v exposure.Verdict,
 		its := findStack(service)
 		return !view.SeesStack(its), its != stack && IsProtected(c.After, its)
 	}
-	return append(found, losses.DescribeWidenings(v.Widenings, describe)...)
+	return append(found, destructive.DescribeWidenings(v.Widenings, describe)...)
 }
 
 func describeOpening(o exposure.Opening, holder string) string {
@@ -182,10 +184,10 @@ func describeOpening(o exposure.Opening, holder string) string {
 	switch {
 	case o.Class == cluster.LockEgress:
 		return o.Service + " would lose its egress list"
-	case o.Cause == exposure.HasVoidCheck:
+	case o.Cause == exposure.HasShadowedCheck:
 		return fmt.Sprintf("the %s of %s would have no effect, because an open route of %s gets its requests",
 			o.Class, o.Address, o.Service)
-	case o.Cause == exposure.LeadsAround:
+	case o.Cause == exposure.BypassesCheck:
 		return fmt.Sprintf("anybody could reach %s at %s, around the %s of %s", o.Service, o.Address, o.Class, o.Locked)
 	}
 	return fmt.Sprintf("%s would serve %s without %s", o.Service, o.Address, lock)
@@ -195,12 +197,12 @@ func adviseOn(o exposure.Opening) string {
 	switch {
 	case o.Class == cluster.LockEgress:
 		return "keep the label " + cluster.LabelEgress
-	case o.Cause == exposure.HasVoidCheck:
+	case o.Cause == exposure.HasShadowedCheck:
 		return "remove that route, or give the check's router the same schemes and a higher priority"
 	case o.HasUnknownTarget:
 		return "remove that address, or give it a check too; if the route leads to another port of the container, " +
 			"name that port, as in shoal.http: HOST=80"
-	case o.Cause == exposure.LeadsAround:
+	case o.Cause == exposure.BypassesCheck:
 		return "remove that address, or give it a check too"
 	}
 	return "keep the " + string(o.Class)
@@ -236,12 +238,12 @@ func checkLocks(ctx context.Context, tx *store.Tx, goesBack bool, allow ...strin
 	}
 
 	caller := check.Caller{IsDockerCommand: true, IsProtected: IsProtected(tx.Snapshot, stack), Allow: allow}
-	judged := losses.Judge(caller, DescribeVerdict(ctx, c, verdict, false))
+	judged := destructive.Judge(caller, DescribeVerdict(ctx, c, verdict, false))
 	howToAllow := "If you mean it, change the Compose file, and deploy it with"
 	if c.IsOfEdge {
 		howToAllow = "If you mean it, change the edge's config with 'shoal config rotate' and"
 	}
-	if err := caller.RefuseLosses(stack, judged, howToAllow); err != nil {
+	if err := caller.RefuseDestructive(stack, judged, howToAllow); err != nil {
 		for _, e := range events { // a refusal by the role comes first, since this one names settings
 			err = cmp.Or(checkRole(ctx, tx.Snapshot, e), err)
 		}
@@ -253,7 +255,7 @@ func checkLocks(ctx context.Context, tx *store.Tx, goesBack bool, allow ...strin
 			tx.Write(write)
 		}
 	}
-	return describeLosses(judged), nil
+	return describeDestructive(judged), nil
 }
 
 func specOfRecord(o cluster.Object) *swarm.ServiceSpec {

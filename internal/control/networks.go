@@ -60,7 +60,7 @@ func NewIngress(subnet netip.Prefix, swarmID string) *cluster.Network {
 
 // Networks lists the swarm's networks. It fails on a node that is not a manager.
 func (c *Control) Networks(ctx context.Context) ([]apinetwork.Inspect, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

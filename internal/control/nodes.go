@@ -15,7 +15,7 @@ import (
 
 // Nodes lists the swarm's nodes.
 func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Node, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (c *Control) Nodes(ctx context.Context, f map[string][]string) ([]swarm.Nod
 
 // Node returns a node. The reference "self" means this node.
 func (c *Control) Node(ctx context.Context, ref string) (*swarm.Node, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -56,7 +56,7 @@ func (c *Control) StartCommand(ctx context.Context, ref string, command shoalapi
 				"service %s has never run: it is waiting for its pre_start hooks or its dependencies; "+
 					"see 'shoal service ps %[1]s'", s.Spec.Name))
 		}
-		if s.StartsAfterHold() { // the previous template does not run again, and may name an abandoned database
+		if s.StartsAfterHooks() { // the previous template does not run again, and may name an abandoned database
 			inForce = s
 		}
 		if countCommands(tx.Snapshot, s.ID) >= maxCommands {
@@ -160,7 +160,7 @@ func (c *Control) checkCommandImage(ctx context.Context, service, image string) 
 		return nil
 	}
 
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/exposure"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
 // FindOpenDatabases returns the databases' ports that a spec publishes to everybody, without an allowlist. The

@@ -26,7 +26,7 @@ const (
 
 // EdgeCertificates lists the admins' certificates.
 func (c *Control) EdgeCertificates(ctx context.Context) ([]shoalapi.EdgeCertificate, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (c *Control) EdgeCertificates(ctx context.Context) ([]shoalapi.EdgeCertific
 // AddEdgeCertificate makes the edge serve the certificate in a secret. The edge need not be enabled, so that nothing
 // is ever ordered for its names. Adding one again changes nothing.
 func (c *Control) AddEdgeCertificate(ctx context.Context, secret string) (*shoalapi.EdgeCertificate, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func (c *Control) AddEdgeCertificate(ctx context.Context, secret string) (*shoal
 
 // RemoveEdgeCertificate stops serving a certificate, and leaves its secret. Its hosts get ordered certificates again.
 func (c *Control) RemoveEdgeCertificate(ctx context.Context, secret string) error {
-	m, _, err := c.readSnapshot(ctx)
+	m, _, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}

@@ -13,11 +13,11 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/losses"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -25,7 +25,7 @@ const maxPolicies = 1000
 
 // Policies lists, by pattern, the policies of the stacks that the person in ctx may see.
 func (c *Control) Policies(ctx context.Context) ([]shoalapi.Policy, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,9 @@ func policyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 
 // FindPoliciesLeftBehind returns a loss for each policy that a stack with these specs escapes by a rename. snap is the
 // cluster state without them.
-func FindPoliciesLeftBehind(ctx context.Context, snap *store.Snapshot, specs rollout.Specs) (found []losses.Loss) {
+func FindPoliciesLeftBehind(
+	ctx context.Context, snap *store.Snapshot, specs rollout.Specs,
+) (found []destructive.Change) {
 	var named []string
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
 		spec := new(specs[name])
@@ -163,7 +165,7 @@ func FindPoliciesLeftBehind(ctx context.Context, snap *store.Snapshot, specs rol
 		}
 
 		stack := spec.Labels[cluster.LabelStack]
-		named, found = append(named, left.Stack), append(found, losses.Loss{
+		named, found = append(named, left.Stack), append(found, destructive.Change{
 			Code: check.EscapedPolicy,
 			Kind: shoalapi.AllowRestrictions,
 			Text: fmt.Sprintf("%s takes over volume %s from stack %s, whose policy %s does not cover the new name, "+

@@ -9,9 +9,9 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/losses"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -21,8 +21,8 @@ func IsProtected(snap *store.Snapshot, name string) bool {
 	return ok && stack.IsProtected
 }
 
-// DescribeStack returns what the check for losses needs to know of the named stack, if it has these specs.
-func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs rollout.Specs) losses.Stack {
+// DescribeStack returns what the check for destructive changes needs to know of the named stack, if it has these specs.
+func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs rollout.Specs) destructive.Stack {
 	stack, view := describeStackAlone(snap, name, specs), visible.To(ctx)
 	for s := range store.List[*cluster.Service](snap) {
 		if s.Spec.Labels[cluster.LabelStack] != name {
@@ -33,8 +33,8 @@ func DescribeStack(ctx context.Context, snap *store.Snapshot, name string, specs
 }
 
 // describeStackAlone is [DescribeStack] without the other stacks.
-func describeStackAlone(snap *store.Snapshot, name string, specs rollout.Specs) losses.Stack {
-	stack := losses.Stack{Specs: specs, Secrets: map[string][]byte{}}
+func describeStackAlone(snap *store.Snapshot, name string, specs rollout.Specs) destructive.Stack {
+	stack := destructive.Stack{Specs: specs, Secrets: map[string][]byte{}}
 	for _, spec := range specs {
 		for id := range cluster.SecretAndConfigIDs(&spec.TaskTemplate) {
 			if secret, ok := store.Get[*cluster.SecretData](snap, id); ok {
@@ -58,9 +58,9 @@ func describeStackAlone(snap *store.Snapshot, name string, specs rollout.Specs) 
 	return stack
 }
 
-func describeNeighbor(view visible.View, snap *store.Snapshot, s *cluster.Service) losses.Neighbor {
+func describeNeighbor(view visible.View, snap *store.Snapshot, s *cluster.Service) destructive.Neighbor {
 	stack := s.Spec.Labels[cluster.LabelStack]
-	return losses.Neighbor{
+	return destructive.Neighbor{
 		Spec:        &s.Spec,
 		IsProtected: IsProtected(snap, stack),
 		IsHidden:    !view.SeesStack(stack),
@@ -104,7 +104,7 @@ func (m *Manager) updateAndWarn(
 				return cmp.Or(checkRole(ctx, tx.Snapshot, e), err)
 			}
 			if isUpdate {
-				warnings = append(warnings, describeLosses(judged)...)
+				warnings = append(warnings, describeDestructive(judged)...)
 			}
 		}
 
@@ -129,15 +129,15 @@ func reconfiguresStackService(e store.Event) bool {
 	return !SameSpec(spec, old.Spec)
 }
 
-// describeLosses returns the losses as warnings of Docker's API.
-func describeLosses(judged []shoalapi.PlanFinding) (warnings []string) {
+// describeDestructive returns the destructive changes as warnings of Docker's API.
+func describeDestructive(judged []shoalapi.PlanFinding) (warnings []string) {
 	for _, f := range judged {
 		warnings = append(warnings, strings.TrimSuffix(f.Text+": "+f.Remedy.Text, ": "))
 	}
 	return warnings
 }
 
-// checkRole returns the refusal of a change by the user's role. That comes first, since a loss names settings.
+// checkRole returns the refusal of a change by the user's role. That comes first, since a finding names settings.
 func checkRole(ctx context.Context, snap *store.Snapshot, e store.Event) error {
 	if who, isFenced := fencedPerson(ctx); isFenced {
 		if err := who.CheckChange(snap, e); err != nil {
@@ -173,17 +173,17 @@ func checkWrite(ctx context.Context, snap *store.Snapshot, e store.Event) ([]sho
 	switch record := e.New.(type) {
 	case *cluster.Service:
 		old, _ := e.Old.(*cluster.Service)
-		return checkServiceLosses(ctx, snap, old, record)
+		return checkDestructiveUpdate(ctx, snap, old, record)
 	case *cluster.Secret:
 		if e.Old == nil {
-			return checkSecretLosses(ctx, snap, record)
+			return checkDestructiveSecretChange(ctx, snap, record)
 		}
 	}
 	return nil, nil
 }
 
-// checkServiceLosses checks the creation of a service, for which old is nil, or its update.
-func checkServiceLosses(
+// checkDestructiveUpdate checks the creation of a service, for which old is nil, or its update.
+func checkDestructiveUpdate(
 	ctx context.Context,
 	snap *store.Snapshot,
 	old, s *cluster.Service,
@@ -195,9 +195,9 @@ func checkServiceLosses(
 	}
 
 	// Only a protected neighbor can refuse the change. Without one, the cost must not grow with the swarm.
-	describe := func(specs rollout.Specs) losses.Stack { return describeStackAlone(snap, stack, specs) }
+	describe := func(specs rollout.Specs) destructive.Stack { return describeStackAlone(snap, stack, specs) }
 	if hasProtectedStack(snap) {
-		describe = func(specs rollout.Specs) losses.Stack { return DescribeStack(ctx, snap, stack, specs) }
+		describe = func(specs rollout.Specs) destructive.Stack { return DescribeStack(ctx, snap, stack, specs) }
 	}
 
 	changed := describe(after)
@@ -216,12 +216,12 @@ func checkServiceLosses(
 			return nil, nil
 		}
 	}
-	return judgeLosses(snap, stack, describe(before), changed, findGainedOutboundAccess(snap, s, old)...)
+	return judgeDestructive(snap, stack, describe(before), changed, findGainedOutboundAccess(snap, s, old)...)
 }
 
-// checkSecretLosses checks a new version of a secret as if the stack's services had it already. Docker's deploy stores
-// it first, and it would stay the current one even if their updates were refused.
-func checkSecretLosses(
+// checkDestructiveSecretChange checks a new version of a secret as if the stack's services had it already. Docker's
+// deploy stores it first, and it would stay the current one even if their updates were refused.
+func checkDestructiveSecretChange(
 	ctx context.Context,
 	snap *store.Snapshot,
 	version *cluster.Secret,
@@ -235,17 +235,20 @@ func checkSecretLosses(
 			changed.Secrets[id] = secretVersion(snap, version).data
 		}
 	}
-	return judgeLosses(snap, stack, DescribeStack(ctx, snap, stack, specs), changed)
+	return judgeDestructive(snap, stack, DescribeStack(ctx, snap, stack, specs), changed)
 }
 
-// judgeLosses returns what a request of Docker's API takes away from a stack, and an error if any of that is refused.
-func judgeLosses(
+// judgeDestructive returns what a request of Docker's API takes away from a stack, and an error if any of that is
+// refused.
+func judgeDestructive(
 	snap *store.Snapshot,
 	stack string,
-	before, after losses.Stack,
-	more ...losses.Loss,
+	before, after destructive.Stack,
+	more ...destructive.Change,
 ) ([]shoalapi.PlanFinding, error) {
 	caller := check.Caller{IsDockerCommand: true, IsProtected: IsProtected(snap, stack)}
-	judged := losses.Judge(caller, append(losses.Compare(losses.Derive(before), losses.Derive(after)), more...))
-	return judged, caller.RefuseLosses(stack, judged, "If you mean it, change the Compose file, and deploy it with")
+	judged := destructive.Judge(caller, append(destructive.Compare(destructive.Derive(before),
+		destructive.Derive(after)), more...))
+	return judged, caller.RefuseDestructive(stack, judged,
+		"If you mean it, change the Compose file, and deploy it with")
 }

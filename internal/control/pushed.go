@@ -127,7 +127,7 @@ func pinPushedImages(ctx context.Context, snap *store.Snapshot, spec *swarm.Serv
 	isChanged := func(ref string) bool { return pin(ref) != ref }
 	c := *spec.TaskTemplate.ContainerSpec
 	c.Image = pin(c.Image)
-	if slices.ContainsFunc(cluster.StepImages(&spec.TaskTemplate), isChanged) {
+	if slices.ContainsFunc(cluster.HookImages(&spec.TaskTemplate), isChanged) {
 		steps := cluster.HooksOf(&spec.TaskTemplate, cluster.LabelPreStart)
 		for i := range steps {
 			steps[i].Image = pin(steps[i].Image)

@@ -15,7 +15,7 @@ import (
 
 // Receivers lists the receivers by name.
 func (c *Control) Receivers(ctx context.Context) (all []cluster.ReceiverStatus, err error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func (c *Control) Receivers(ctx context.Context) (all []cluster.ReceiverStatus, 
 
 // Receiver returns the receiver with the given name or ID.
 func (c *Control) Receiver(ctx context.Context, ref string) (*cluster.Receiver, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

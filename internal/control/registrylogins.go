@@ -32,7 +32,7 @@ func (c *Control) RegistryLogins(ctx context.Context) ([]shoalapi.RegistryLogin,
 		return nil, err
 	}
 
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

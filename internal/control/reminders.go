@@ -15,7 +15,7 @@ func (c *Control) Reminders(ctx context.Context) ([]cluster.Reminder, error) {
 		return nil, err
 	}
 
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -83,7 +83,7 @@ func (c *Control) RunService(ctx context.Context, ref string) (run uint64, err e
 // Schedules lists the schedules of all jobs or, if ref is set, of that service only. In the latter case it returns
 // InvalidArgument if the service has none.
 func (c *Control) Schedules(ctx context.Context, ref string) ([]shoalapi.JobSchedule, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/passwords"
+	"shoal.dev/shoal/internal/control/stack/passwords"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -24,7 +24,7 @@ func configName(c *cluster.Config) string { return c.Spec.Name }
 
 // Secrets lists the secrets without their payloads.
 func (c *Control) Secrets(ctx context.Context, f map[string][]string) ([]swarm.Secret, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (c *Control) Secrets(ctx context.Context, f map[string][]string) ([]swarm.S
 
 // Configs lists the configs.
 func (c *Control) Configs(ctx context.Context, f map[string][]string) ([]swarm.Config, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func newAnnotationFilter(f map[string][]string) (func(id string, a swarm.Annotat
 
 // Secret returns a secret without its payload.
 func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error)
 
 // Config returns a config.
 func (c *Control) Config(ctx context.Context, ref string) (*swarm.Config, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

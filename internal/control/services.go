@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/policy"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/reconcile/hooks"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/engine"
@@ -27,7 +27,7 @@ const registryTimeout = 10 * time.Second
 
 // Services lists the services. With status, ServiceStatus is filled in.
 func (c *Control) Services(ctx context.Context, f map[string][]string, status bool) ([]swarm.Service, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 
 // Service returns a service. With insertDefaults, unset fields show their default values.
 func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) (*swarm.Service, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -434,7 +434,7 @@ func (c *Control) RemoveServicesAfter(
 
 // deleteService deletes a service with its credentials, and releases its name and ports.
 func deleteService(tx *store.Tx, s *cluster.Service, now time.Time) {
-	for _, change := range hold.OnRemoval(tx.Snapshot, s, now) {
+	for _, change := range hooks.OnRemoval(tx.Snapshot, s, now) {
 		tx.Write(change)
 	}
 

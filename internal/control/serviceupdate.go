@@ -12,7 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/dataverdict"
+	"shoal.dev/shoal/internal/control/stack/datasafety"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -136,12 +136,12 @@ func warnOfSkippedCheckpoint(snap *store.Snapshot, old *cluster.Service) []strin
 // would, whatever the newer code has done to its data. snap has the updated service.
 func warnOfUncheckedRollback(snap *store.Snapshot, old *cluster.Service, opts UpdateOptions) []string {
 	s, exists := store.Get[*cluster.Service](snap, old.ID)
-	if !exists || opts.FollowsTag || !dataverdict.MayStay(s) {
+	if !exists || opts.FollowsTag || !datasafety.MayStay(s) {
 		return nil
 	}
 
 	running := old.SpecInForce()
-	if running == nil || !dataverdict.MayUpgradeData(nil, s.ID, running, &s.Spec) {
+	if running == nil || !datasafety.MayUpgradeData(nil, s.ID, running, &s.Spec) {
 		return nil
 	}
 
@@ -184,7 +184,7 @@ func (m *Manager) updateService(
 		s := old.Clone().(*cluster.Service)
 		prev := s.Spec
 		if rollback {
-			if old.PreviousSpec == nil && old.Held != nil {
+			if old.PreviousSpec == nil && old.HookWait != nil {
 				transition.StopFirstHooks(s, m.Store.Now())
 				tx.Write(store.PutState(s))
 				return nil
@@ -255,7 +255,7 @@ func (m *Manager) updateService(
 		if err := checkSleepLabel(s); err != nil {
 			return err
 		}
-		if err := checkReadingKept(s, old); err != nil && !rollback {
+		if err := checkComposeModeKept(s, old); err != nil && !rollback {
 			return err
 		}
 

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/audit"
-	"shoal.dev/shoal/internal/control/holdings"
+	"shoal.dev/shoal/internal/control/offboarding"
 	"shoal.dev/shoal/internal/control/roles"
 )
 
@@ -108,7 +108,7 @@ func (c *Control) EndSessions(ctx context.Context, r cluster.AccountRequest) err
 		return invalidArgument("a token cannot sign in again: run 'shoal token rm %s'", tokenName(id))
 	}
 
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
@@ -116,10 +116,10 @@ func (c *Control) EndSessions(ctx context.Context, r cluster.AccountRequest) err
 	return c.Write(ctx, func(tx *store.Tx) error {
 		ended := deleteSessions(tx, func(s *cluster.Session) bool {
 			named := s.ID == r.Name || strings.EqualFold(s.Name, r.Name) || slices.Contains(s.Accounts, id)
-			return (named && !s.IsToken()) || (s.OIDC && holdings.IsMemberNamed(s.Name, r.Name))
+			return (named && !s.IsToken()) || (s.OIDC && offboarding.IsMemberNamed(s.Name, r.Name))
 		})
 		_, hasAccount := store.Get[*cluster.Account](tx.Snapshot, id)
-		if !hasAccount && ended == 0 && !holdings.IsFormerMember(snap, r.Name) {
+		if !hasAccount && ended == 0 && !offboarding.IsFormerMember(snap, r.Name) {
 			return accountNotFound(r.Name)
 		}
 

@@ -28,7 +28,7 @@ func TestOneOffCommandOfAStoppedServiceHasItsCurrentTemplate(t *testing.T) {
 	w.want(err, "")
 	task, _ := store.Get[*cluster.Task](w.store.Snapshot(), id)
 	s, _ := w.store.Snapshot().ServiceByName("shop_web")
-	if got := task.Spec.ContainerSpec.Image; got != "app:2" || s.Held == nil {
-		t.Errorf("got a task with %s and the hold %+v, want app:2 and a hold", got, s.Held)
+	if got := task.Spec.ContainerSpec.Image; got != "app:2" || s.HookWait == nil {
+		t.Errorf("got a task with %s and the hold %+v, want app:2 and a hold", got, s.HookWait)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 // Swarm returns the swarm with its join tokens.
 func (c *Control) Swarm(ctx context.Context) (*swarm.Swarm, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

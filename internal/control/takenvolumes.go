@@ -7,8 +7,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/check"
-	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/destructive"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -19,7 +19,7 @@ func FindWritersAtStart(
 	snap *store.Snapshot,
 	old *cluster.Service,
 	spec *swarm.ServiceSpec,
-) (found []losses.Loss) {
+) (found []destructive.Change) {
 	if !cluster.IsStopped(&old.Spec) || cluster.IsStopped(spec) {
 		return nil
 	}
@@ -28,7 +28,7 @@ func FindWritersAtStart(
 	for other := range store.List[*cluster.Service](snap) {
 		if other.Spec.Labels[cluster.LabelStack] != old.Spec.Labels[cluster.LabelStack] {
 			n := describeNeighbor(view, snap, other)
-			found = append(found, losses.CompareStart(&old.Spec, spec, n, old.WasStoppedBefore(other))...)
+			found = append(found, destructive.CompareStart(&old.Spec, spec, n, old.WasStoppedBefore(other))...)
 		}
 	}
 	return found
@@ -37,7 +37,7 @@ func FindWritersAtStart(
 // checkWritersAtStart judges the losses of [FindWritersAtStart] for the update of a single service.
 func checkWritersAtStart(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) ([]string, error) {
 	var caller check.Caller // two copies of a database are refused even to Docker's client
-	judged := losses.Judge(caller, FindWritersAtStart(ctx, snap, old, &s.Spec))
+	judged := destructive.Judge(caller, FindWritersAtStart(ctx, snap, old, &s.Spec))
 
 	var warnings []string
 	for _, f := range judged {
@@ -45,5 +45,5 @@ func checkWritersAtStart(ctx context.Context, snap *store.Snapshot, s, old *clus
 	}
 
 	stack := s.Spec.Labels[cluster.LabelStack]
-	return warnings, caller.RefuseLosses(stack, judged, "If you mean it, deploy the stack with")
+	return warnings, caller.RefuseDestructive(stack, judged, "If you mean it, deploy the stack with")
 }

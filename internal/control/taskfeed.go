@@ -29,7 +29,7 @@ type taskFeed struct {
 
 // Feed starts watching the target service or task.
 func (c *Control) Feed(ctx context.Context, target tasklog.LogTarget) (tasklog.Feed, error) {
-	m, _, err := c.readSnapshot(ctx)
+	m, _, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

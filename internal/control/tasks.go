@@ -14,7 +14,7 @@ import (
 
 // Tasks lists the tasks, including terminal ones.
 func (c *Control) Tasks(ctx context.Context, f map[string][]string) ([]swarm.Task, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func desiredStateForFilter(t *cluster.Task) string {
 
 // Task returns a task.
 func (c *Control) Task(ctx context.Context, ref string) (*swarm.Task, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -80,7 +80,7 @@ func (c *Control) Tokens(ctx context.Context) ([]cluster.TokenStatus, error) {
 		return nil, err
 	}
 
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

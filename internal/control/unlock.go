@@ -10,7 +10,7 @@ import (
 
 // UnlockKey returns the key that managers need after a restart, or "" if autolock is off.
 func (c *Control) UnlockKey(ctx context.Context) (string, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -22,7 +22,7 @@ type Migrations interface {
 
 // CheckLevel returns what a change by a client of the given level would mean for the swarm.
 func (c *Control) CheckLevel(ctx context.Context, level int) (*shoalapi.LevelCheck, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func CheckManagerLevel(s *cluster.Swarm, node string, level int) error {
 
 // FinishUpgrade lets the records use all that this release knows. Managers cannot be downgraded afterwards.
 func (c *Control) FinishUpgrade(ctx context.Context) (*shoalapi.FinishedUpgrade, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

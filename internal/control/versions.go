@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/passwords"
+	"shoal.dev/shoal/internal/control/stack/passwords"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
@@ -433,7 +433,7 @@ func spareRuns(tx *store.Tx, s, old *cluster.Service) bool {
 
 // SecretVersions lists the existing versions of a secret, newest first.
 func (c *Control) SecretVersions(ctx context.Context, ref string) ([]shoalapi.FileVersion, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -461,7 +461,7 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]shoalapi.Fi
 
 // ConfigVersions lists the existing versions of a config, newest first.
 func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]shoalapi.FileVersion, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

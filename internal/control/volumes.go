@@ -17,8 +17,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/passwords"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/passwords"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -30,7 +30,7 @@ var slotPattern = regexp.MustCompile(`^([a-zA-Z0-9][a-zA-Z0-9_.-]{0,254})\.([1-9
 
 // SwarmVolumes describes the volumes whose homes are known: the one that ref names, or all if it is empty.
 func (c *Control) SwarmVolumes(ctx context.Context, ref string) ([]cluster.VolumeStatus, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -336,7 +336,7 @@ func leaveOutOfBackups(view visible.View, tx *store.Tx, req cluster.VolumeReques
 // mount its name. The record is dropped again if the node reports that it has no such volume. Without slots, it begins
 // a move instead if the volume replaces another, and returns its ID; see [homes.FindReplaced].
 func (c *Control) AdoptVolume(ctx context.Context, req cluster.VolumeRequest) (string, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return "", err
 	}

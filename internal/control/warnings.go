@@ -24,7 +24,7 @@ func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.
 	return slices.Concat(policyWarnings(snap, s, old), listRouteWarnings(view, snap, s),
 		labelWarnings(s), fieldWarnings(s),
 		dataWarnings(view, snap, s, old), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
-		dnsWarnings(snap, s), addressWarnings(s), readingWarnings(s, old),
+		dnsWarnings(snap, s), addressWarnings(s), composeModeWarnings(s, old),
 		tagWarnings(s), canaryWarnings(snap, s, old), newDatabaseWarnings(snap, s, old), roomWarnings(snap, s),
 		secretWarnings(snap, s, old), unsupportedLimitWarnings(snap, s), hiddenHostWarnings(view, snap, s, old))
 }

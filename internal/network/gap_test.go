@@ -38,7 +38,7 @@ func TestOtherServicesWaitUntilTheNextTaskListensOnTheirPort(t *testing.T) {
 			replica := withAddr(task("t", "db", "n1", "", c.state, c.desired), "a", address, 1)
 			replica.TakesVIP = takesVIP
 			replica.Labels = map[string]string{
-				cluster.LabelReading: "compose",
+				cluster.LabelCompatMode: "compose",
 			}
 			if c.socket != "" {
 				replica.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort(c.socket)}}

@@ -53,7 +53,7 @@ func (r *randomNetwork) drawService(i int) {
 	id := randomServiceIDs[i]
 	labels := map[string]string{cluster.LabelStack: []string{"shop", "shop", "shop", "blog", ""}[r.pick(5)]}
 	if r.pick(2) == 0 {
-		labels[cluster.LabelReading] = "compose"
+		labels[cluster.LabelCompatMode] = "compose"
 	}
 	if r.isRare(60) {
 		labels[cluster.LabelSleepAfter] = "1h"

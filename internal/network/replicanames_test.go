@@ -38,8 +38,8 @@ func TestNamesOfTheOnlyReplicaOutlastItsTask(t *testing.T) {
 		s := serviceOn("app", "a", "10.1.0.2", "app")
 		s.Spec.Mode.Replicated = &swarm.ReplicatedService{Replicas: new(uint64(1))}
 		s.Spec.Labels = map[string]string{
-			cluster.LabelStack:   "shop",
-			cluster.LabelReading: "compose",
+			cluster.LabelStack:      "shop",
+			cluster.LabelCompatMode: "compose",
 		}
 
 		replica := withAddr(task("t", "app", "n1", "", run, run), "a", "10.1.0.10", 1)

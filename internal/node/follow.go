@@ -6,14 +6,14 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/node/follow"
 )
 
 // followBackend implements [httpapi.Follows] and [httpapi.FollowLogs].
 type followBackend struct {
-	*stacks.Controller
+	*stack.Controller
 	node *localNode
 }
 

@@ -136,7 +136,7 @@ func sampleStack(at time.Time) *cluster.Stack {
 		Outcomes: []cluster.Outcome{{Number: 1, ID: "config1", State: cluster.RevisionFailed, Service: spec.Name}},
 		Rollout: &cluster.Rollout{
 			Author:    cluster.Author{Name: "anna", Grants: []cluster.Grant{"operator:shop"}},
-			Changes:   []*cluster.ServiceChange{{Name: spec.Name, Spec: spec, Progress: cluster.ChangeHeld}},
+			Changes:   []*cluster.ServiceChange{{Name: spec.Name, Spec: spec, Progress: cluster.ChangeInHooks}},
 			StartedAt: at,
 		},
 	}
@@ -150,7 +150,7 @@ func sampleLocks() *cluster.Locks {
 		Priority:   17,
 		Owner:      "shop_web",
 		Services:   []string{"shop_web"},
-		Exceptions: []cluster.LockException{{Way: "8080/tcp", Service: "shop_web", IsBeside: true}},
+		Exceptions: []cluster.LockException{{Bypass: "8080/tcp", Service: "shop_web", IsBeside: true}},
 	}
 	port := cluster.Lock{
 		Class:  cluster.LockAddress,

@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/node/manager"
@@ -60,7 +60,7 @@ func (n *localNode) managerConfig(dir string, st *state, id *pki.Holder) manager
 		SingleNodeCause:  n.machine.SingleNodeCause,
 		CheckNetworkName: networkBackend{node: n}.checkSwarmName,
 		ListVolumes:      n.listVolumesOn,
-		Engines:          stacks.Engines{KillContainer: n.killContainer, RemoveVolume: n.removeVolumeOn},
+		Engines:          stack.Engines{KillContainer: n.killContainer, RemoveVolume: n.removeVolumeOn},
 		Places:           swarmPlaces{n},
 		Cloud:            n.cloud,
 		Floating:         n.machine.Floating,

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/link"
@@ -185,7 +185,7 @@ func (s metricsSource) Verdicts(ctx context.Context) []shoalapi.Verdict {
 		return nil
 	}
 
-	verdicts, _ := stacks.New(s.node.control).Verdicts(ctx, "") // it fails as those of Swarm do
+	verdicts, _ := stack.New(s.node.control).Verdicts(ctx, "") // it fails as those of Swarm do
 	return verdicts
 }
 

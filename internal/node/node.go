@@ -36,7 +36,7 @@ import (
 	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/edge/cloud"
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/process"
@@ -442,12 +442,12 @@ func (n *localNode) wireAPI(m Machine) {
 		Homes:       homesBackend{n.control, n},
 		Upgrades:    n.control,
 		DNS:         n.control,
-		Follows:     followBackend{stacks.New(n.control), n},
-		FollowLogs:  followBackend{stacks.New(n.control), n},
+		Follows:     followBackend{stack.New(n.control), n},
+		FollowLogs:  followBackend{stack.New(n.control), n},
 		SwarmImages: n.control,
 		Logins:      n.control,
 		Policies:    n.control,
-		Stacks:      stacks.New(n.control).WithBackups(backups).WithObserver(n.observed),
+		Stacks:      stack.New(n.control).WithBackups(backups).WithObserver(n.observed),
 		Team:        teamBackend{n.control, n},
 		Keeper:      n,
 		Doctor:      n,

@@ -155,10 +155,10 @@ func makeReadable(o cluster.Object, owner string, now time.Time) {
 			"Host(`%s.test`) && Header(`Key`, `%s`)", planted(owner, "host"), planted(owner, "rule"))
 		o.UpdateStatus.Message = "pre_start " + planted(owner, "step")
 		o.Spec.TaskTemplate.RestartPolicy.Condition = swarm.RestartPolicyConditionAny
-		o.Held, o.Spec.Mode.Replicated.Replicas = nil, new(uint64(1))
+		o.HookWait, o.Spec.Mode.Replicated.Replicas = nil, new(uint64(1))
 	case *cluster.Task:
 		o.ServiceID, o.ServiceName = planted(owner, "Service_ID"), planted(owner, "Service_Spec_Name")
-		o.Side.Kind, o.Side.Step = cluster.SidePreStart, 1
+		o.Side.Kind, o.Side.Hook = cluster.SidePreStart, 1
 		o.Spec.NetworkAttachmentSpec = nil
 		o.NetworksAttachments[0].Network.ID = planted(otherStack, "Network_ID") // as an admin may have done
 	}

@@ -6,14 +6,14 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/restore"
+	"shoal.dev/shoal/internal/control/stack/restorepoint"
 	"shoal.dev/shoal/internal/volume/restic"
 )
 
-// ListContents implements [restore.BackupReader].
+// ListContents implements [restorepoint.BackupReader].
 func (b backupBackend) ListContents(
 	ctx context.Context, from cluster.BackupAccess,
-) (backups []cluster.Backup, states []restore.SavedState, err error) {
+) (backups []cluster.Backup, states []restorepoint.SavedState, err error) {
 	backups, err = b.ListBackups(ctx, from.Name, cluster.BackupQuery{})
 	if err != nil {
 		return nil, nil, err
@@ -30,7 +30,7 @@ func (b backupBackend) ListContents(
 			continue
 		}
 
-		state := restore.SavedState{From: from, ID: f.ID, At: f.At}
+		state := restorepoint.SavedState{From: from, ID: f.ID, At: f.At}
 		for _, archive := range f.FindImages(files) {
 			state.Images = append(state.Images, archive.ID)
 		}
@@ -39,8 +39,8 @@ func (b backupBackend) ListContents(
 	return backups, states, err
 }
 
-// ReadState implements [restore.BackupReader].
-func (b backupBackend) ReadState(ctx context.Context, s restore.SavedState) (snap *store.Snapshot, err error) {
+// ReadState implements [restorepoint.BackupReader].
+func (b backupBackend) ReadState(ctx context.Context, s restorepoint.SavedState) (snap *store.Snapshot, err error) {
 	err = b.readSwarmRepository(ctx, s.From, func(ctx context.Context, repo *restic.Repository) error {
 		records, err := readRecords(ctx, repo, cluster.Backup{ID: s.ID, At: s.At})
 		if err == nil {
@@ -51,8 +51,8 @@ func (b backupBackend) ReadState(ctx context.Context, s restore.SavedState) (sna
 	return snap, err
 }
 
-// LoadImages implements [restore.BackupReader]. An archive names its images by digest, so loading it moves no tag.
-func (b backupBackend) LoadImages(ctx context.Context, s restore.SavedState) error {
+// LoadImages implements [restorepoint.BackupReader]. An archive names its images by digest, so loading it moves no tag.
+func (b backupBackend) LoadImages(ctx context.Context, s restorepoint.SavedState) error {
 	repo, err := restic.OpenSwarm(ctx, s.From)
 	if err != nil {
 		return asRefusal(err)

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 )
 

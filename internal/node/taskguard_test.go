@@ -41,7 +41,7 @@ func TestAStopThatWouldNotHoldOnDataIsRefused(t *testing.T) {
 	}{
 		"db":     {func(*swarm.ServiceSpec) {}, "shoal compose -p s stop db"},
 		"global": {func(s *swarm.ServiceSpec) { s.Mode.Global = &swarm.GlobalService{} }, "compose -p s down global"},
-		"swarm":  {edit: func(s *swarm.ServiceSpec) { delete(s.Labels, cluster.LabelReading) }},
+		"swarm":  {edit: func(s *swarm.ServiceSpec) { delete(s.Labels, cluster.LabelCompatMode) }},
 		"reader": {edit: func(s *swarm.ServiceSpec) { s.TaskTemplate.ContainerSpec.Mounts[0].ReadOnly = true }},
 		"job":    {edit: func(s *swarm.ServiceSpec) { s.Mode.ReplicatedJob = &swarm.ReplicatedJob{} }},
 		"once": {edit: func(s *swarm.ServiceSpec) {
@@ -50,7 +50,7 @@ func TestAStopThatWouldNotHoldOnDataIsRefused(t *testing.T) {
 	} {
 		var spec swarm.ServiceSpec
 		spec.Name = "s_" + name
-		spec.Labels = map[string]string{cluster.LabelStack: "s", cluster.LabelReading: "compose"}
+		spec.Labels = map[string]string{cluster.LabelStack: "s", cluster.LabelCompatMode: "compose"}
 		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{
 			Image:  "x",
 			Args:   []string{"sleep"},

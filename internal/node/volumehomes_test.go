@@ -15,7 +15,7 @@ func TestAWorkersContainerGetsNoEmptyNamesakeUnsaid(t *testing.T) {
 	ds, _ := newSwarmOfThree(t)
 	spec := swarm.ServiceSpec{Mode: swarm.ServiceMode{Replicated: &swarm.ReplicatedService{Replicas: new(uint64(1))}}}
 	spec.Name, spec.Labels = "db", map[string]string{cluster.LabelData: string(cluster.DataFollow)}
-	spec.Labels[cluster.LabelReading] = "compose"
+	spec.Labels[cluster.LabelCompatMode] = "compose"
 	spec.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.role==manager"}}
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{
 		Image:  "hello:1",

@@ -160,7 +160,7 @@ func (a *agent) fetchAssignments() {
 				slot:     t.SlotClaim(),
 				writesAs: t.SlotClaim(),
 			}
-			if t.IsStep() && len(task.volumes) > 0 {
+			if t.IsHook() && len(task.volumes) > 0 {
 				task.writesAs = cluster.ClaimSlot(t.ServiceID, 1)
 			}
 			a.tasks[id] = task

@@ -87,7 +87,8 @@ func (w *world) deployWithCanaries(name string) {
 
 	w.update(fmt.Sprintf("deploy %s to %s", image, name), func(tx *store.Tx) error {
 		old, exists := tx.ServiceByName(name)
-		if !exists || old.Canary == nil && !hasEverRun(tx.Snapshot, old) || old.Held != nil && old.PreviousSpec == nil {
+		if !exists || old.Canary == nil && !hasEverRun(tx.Snapshot, old) || old.HookWait != nil &&
+			old.PreviousSpec == nil {
 			w.checker.approved[image] = true
 		}
 
@@ -166,7 +167,7 @@ func (ck *checker) checkPromotion(old, s *cluster.Service) {
 
 	w.stats.Promoted++
 	image := cluster.ImageOf(&s.Spec)
-	isEarly := !old.OnTrial() || time.Since(old.Canary.StartedAt) < promoteAfter
+	isEarly := !old.InCanaryPhase() || time.Since(old.Canary.StartedAt) < promoteAfter
 	if isEarly || strings.HasSuffix(image, worseSuffix) || s.Spec.Name == "manual" {
 		w.failf("%s of service %s is promoted after the trial %+v", image, s.Spec.Name, old.Canary)
 	}
@@ -184,7 +185,7 @@ func (ck *checker) checkApproved(t *cluster.Task) {
 func (ck *checker) checkCanaryStop(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) {
 	n, ok := store.Get[*cluster.Node](snap, t.NodeID)
 	isFit := ok && !ck.changedSinceRound(n) && !nodeEvictsTasks(n)
-	if isFit && svc.OnTrial() && svc.Replicas() > 0 && sameTemplate(svc, t) {
+	if isFit && svc.InCanaryPhase() && svc.Replicas() > 0 && sameTemplate(svc, t) {
 		ck.world.failf("canary %s of %s was stopped (desired %s) without a reason", t.ID, t.Name(), t.DesiredState)
 	}
 }
@@ -208,8 +209,8 @@ func unsettledCanaries(snap *store.Snapshot, s *cluster.Service) string {
 
 	isSettled := live == 0
 	switch {
-	case s.Canary == nil, s.Held != nil:
-	case s.OnTrial():
+	case s.Canary == nil, s.HookWait != nil:
+	case s.InCanaryPhase():
 		isSettled = s.Spec.Name == "manual" && live == s.Canary.Tasks && running == live && s.Replicas() > 0
 	case s.AwaitsPromotion():
 		isSettled = isSettled && s.Replicas() == 0

@@ -32,7 +32,7 @@ func (p hastyService) Plan(snap *store.Snapshot, key reconcile.Key, env reconcil
 	svc, ok := store.Get[*cluster.Service](snap, string(key))
 	for _, g := range plan.Groups {
 		for _, c := range g.Changes {
-			if t, isTask := c.Value.(*cluster.Task); ok && svc.OnTrial() && isTask && c.Expect == 0 {
+			if t, isTask := c.Value.(*cluster.Task); ok && svc.InCanaryPhase() && isTask && c.Expect == 0 {
 				t.Spec = svc.Spec.TaskTemplate
 			}
 		}

@@ -187,22 +187,22 @@ func (ck *checker) checkSideEvent(before, after *store.Snapshot, old, t *cluster
 	if t.Address(ingressID).IsValid() || len(t.HostPorts) > 0 {
 		w.failf("side task %s can be a backend", t.ID)
 	}
-	if !t.IsStep() {
+	if !t.IsHook() {
 		return
 	}
 
 	if t.Status.State == swarm.TaskStateComplete {
-		ck.succeeded[stepKey(t.ServiceName, t, t.Side.Step)] = true
+		ck.succeeded[stepKey(t.ServiceName, t, t.Side.Hook)] = true
 	}
 
 	if old == nil {
 		w.stats.Steps++
 		attempt := fmt.Sprint(t.ServiceID, t.SpecVersion, t.Side)
 		svc, exists := store.Get[*cluster.Service](before, t.ServiceID)
-		if ck.attempted[attempt] || exists && svc.Held != nil && svc.Held.Failed {
+		if ck.attempted[attempt] || exists && svc.HookWait != nil && svc.HookWait.Failed {
 			w.failf("task %s repeats step %s unasked", t.ID, t.Name())
 		}
-		if n := t.Side.Step; n > 1 && !ck.succeeded[stepKey(t.ServiceName, t, n-1)] {
+		if n := t.Side.Hook; n > 1 && !ck.succeeded[stepKey(t.ServiceName, t, n-1)] {
 			w.failf("task %s runs step %d before step %d has succeeded", t.ID, n, n-1)
 		}
 		ck.attempted[attempt] = true
@@ -217,7 +217,7 @@ func (ck *checker) checkStepIsAlone(snap *store.Snapshot, t *cluster.Task) {
 	for other := range snap.SideTasks(t.ServiceID) {
 		n, ok := store.Get[*cluster.Node](snap, other.NodeID)
 		mayRun := ok && nodeReady(n) && !ck.changedSinceRound(n) && isPlaced(other) && !other.Ended()
-		if other.ID != t.ID && other.IsStep() && mayRun && !ck.world.opts.Late {
+		if other.ID != t.ID && other.IsHook() && mayRun && !ck.world.opts.Late {
 			ck.world.failf("steps %s and %s of service %s run at once", other.ID, t.ID, t.ServiceName)
 		}
 	}
@@ -239,7 +239,7 @@ func (ck *checker) checkStepsHaveRun(t *cluster.Task) {
 // stoppedByStep reports whether the task has a volume that a step of its service has used or will use.
 func stoppedByStep(snap *store.Snapshot, t *cluster.Task) bool {
 	steps := slices.Collect(snap.SideTasks(t.ServiceID))
-	return len(t.Spec.ContainerSpec.Mounts) > 0 && slices.ContainsFunc(steps, (*cluster.Task).IsStep)
+	return len(t.Spec.ContainerSpec.Mounts) > 0 && slices.ContainsFunc(steps, (*cluster.Task).IsHook)
 }
 
 // unsettledHold describes a hold that still has to end or to pause, or returns "".
@@ -248,13 +248,13 @@ func unsettledHold(s *cluster.Service) string {
 	if idle && s.UpdateStatus == nil || inUpdateState(s, swarm.UpdateStatePaused) {
 		return ""
 	}
-	return fmt.Sprintf("service %s is held: %+v, %+v", s.Spec.Name, s.Held, s.UpdateStatus)
+	return fmt.Sprintf("service %s is held: %+v, %+v", s.Spec.Name, s.HookWait, s.UpdateStatus)
 }
 
 // checkReleased checks that a release without faults has reached every service.
 func (w *world) checkReleased() {
 	for s := range store.List[*cluster.Service](w.snapshot()) {
-		if s.Held != nil && !w.opts.Canaries {
+		if s.HookWait != nil && !w.opts.Canaries {
 			w.failf("service %s is still held: %+v", s.Spec.Name, s.UpdateStatus)
 		}
 	}

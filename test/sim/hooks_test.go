@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/planners"
 	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/hooks"
 	"shoal.dev/shoal/test/sim"
 )
 
@@ -48,13 +48,13 @@ func TestSimulatorWithStepsOnVolumes(t *testing.T) {
 }
 
 // carelessHold ends a hold when its step fails.
-type carelessHold struct{ hold.Planner }
+type carelessHold struct{ hooks.Planner }
 
 func (p carelessHold) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) reconcile.Plan {
 	plan := p.Planner.Plan(snap, key, env)
 	for _, g := range plan.Groups {
-		if s, ok := g.Changes[0].Value.(*cluster.Service); ok && s.Held != nil && s.Held.Failed {
-			s.Held, s.UpdateStatus = nil, nil
+		if s, ok := g.Changes[0].Value.(*cluster.Service); ok && s.HookWait != nil && s.HookWait.Failed {
+			s.HookWait, s.UpdateStatus = nil, nil
 		}
 	}
 	return plan
@@ -62,7 +62,7 @@ func (p carelessHold) Plan(snap *store.Snapshot, key reconcile.Key, env reconcil
 
 func TestASkippedStepIsCaught(t *testing.T) {
 	all := planners.All()
-	all[slices.Index(all, reconcile.Planner(hold.Planner{}))] = carelessHold{}
+	all[slices.Index(all, reconcile.Planner(hooks.Planner{}))] = carelessHold{}
 
 	for s := range uint64(20) {
 		_, err := runSeed(t, s, sim.Options{Hooks: true, Planners: all})

@@ -41,7 +41,7 @@ func (w *world) unsettledReason() string {
 	for s := range store.List[*cluster.Service](snap) {
 		reason := unsettledUpdate(snap, s)
 		switch {
-		case s.Held != nil:
+		case s.HookWait != nil:
 			reason = unsettledHold(s)
 		case s.AwaitsPromotion():
 			reason = ""
@@ -50,7 +50,7 @@ func (w *world) unsettledReason() string {
 			return reason
 		}
 
-		if s.StartsAfterHold() || s.RunWaits() {
+		if s.StartsAfterHooks() || s.RunWaits() {
 			continue
 		}
 		if reason := unsettledMode(snap, s); reason != "" {

@@ -55,7 +55,7 @@ func (w *world) deployDataService(d dataService, constraint string) {
 		if d.name == "web" {
 			d.replicas = 2 // they share their volume
 		}
-		spec.Labels[cluster.LabelReading] = "compose"
+		spec.Labels[cluster.LabelCompatMode] = "compose"
 		spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: overlayID}}
 	}
 	if constraint != "" {

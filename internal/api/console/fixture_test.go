@@ -23,7 +23,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -56,7 +56,7 @@ func newFixture(t testing.TB) *fixture {
 		Control:  f.control,
 		Jobs:     f.control,
 		Policies: f.control,
-		Stacks:   stacks.New(f.control),
+		Stacks:   stack.New(f.control),
 	}))
 	f.stubs = http.NewServeMux()
 	f.stubs.Handle("/", f.api)

@@ -22,7 +22,7 @@ func TestAHeldServiceShowsWhatRuns(t *testing.T) {
 	must(f.control.UpdateService(t.Context(), old.ID, old.Version.Index, spec, control.UpdateOptions{}))
 
 	held, _ := f.store.Snapshot().ServiceByName("shop_api")
-	step := cluster.NewStepTask(held, 1, "step", f.store.Now())
+	step := cluster.NewHookTask(held, 1, "step", f.store.Now())
 	step.NodeID, step.Status.State = "node1id", swarm.TaskStateRunning
 	f.write(store.Create(step))
 

@@ -110,7 +110,7 @@ func (c *call) hashBasis(changes []shoalapi.DryRunChange, described []wire.Chang
 	input.Basis, input.Allow = "", nil // the user answers the questions after the preview
 	basis := []any{input}
 	for _, f := range c.findings {
-		if f.IsLoss() {
+		if f.IsDestructive() {
 			basis = append(basis, f.Text)
 		}
 	}

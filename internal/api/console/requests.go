@@ -49,7 +49,7 @@ func (s *Server) fetchCanary(ctx context.Context, r view.Reader, service string)
 func promoteCanaries(ctx context.Context, c *call) (string, error) {
 	svc, _ := store.Get[*cluster.Service](c.base.Records, c.target.id)
 	seen, _ := time.Parse(time.RFC3339Nano, c.input.Basis) // no trial has the zero time
-	if svc.OnTrial() && !svc.Canary.StartedAt.Equal(seen) {
+	if svc.InCanaryPhase() && !svc.Canary.StartedAt.Equal(seen) {
 		return "", errdefs.ErrConflict.WithMessage("service " + c.target.name +
 			" was updated again, so nothing was promoted: look at its new canaries first")
 	}

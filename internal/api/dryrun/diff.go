@@ -429,7 +429,7 @@ func countTaskChanges(before, after *store.Snapshot, id string) *shoalapi.DryRun
 		}
 
 		running++
-		if exists && !svc.OnTrial() && !t.MatchesService(svc) && !service.StaysInPlace(after, svc, t) {
+		if exists && !svc.InCanaryPhase() && !t.MatchesService(svc) && !service.StaysInPlace(after, svc, t) {
 			replaced++
 		}
 	}

@@ -27,8 +27,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/restore"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/restorepoint"
 	"shoal.dev/shoal/internal/lib/httpbody"
 )
 
@@ -56,7 +56,7 @@ type Config struct {
 	// Disasters is asked only for the plan of a restore.
 	Disasters httpapi.Disasters
 	// Backups is needed only for the restore of a stack.
-	Backups restore.BackupReader
+	Backups restorepoint.BackupReader
 	Log     *slog.Logger
 }
 

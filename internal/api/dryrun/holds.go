@@ -14,12 +14,12 @@ import (
 // describeHold returns what would precede the start of the service's new tasks, or what a rollback would stop.
 func describeHold(after *store.Snapshot, id string) (notes []string) {
 	svc, exists := store.Get[*cluster.Service](after, id)
-	if !exists || svc.Held == nil {
+	if !exists || svc.HookWait == nil {
 		return nil
 	}
 
 	steps := cluster.HooksOf(&svc.Spec.TaskTemplate, cluster.LabelPreStart)
-	switch held := svc.Held; {
+	switch held := svc.HookWait; {
 	case held.Abandoned, svc.IsReverted():
 		return []string{"Its update would stop waiting, and no pre_start hook would run."}
 	case held.Failed:
@@ -38,7 +38,7 @@ func describeHold(after *store.Snapshot, id string) (notes []string) {
 	}
 
 	next := homes.NextTask(svc, 1)
-	if names := homes.Contested(after, svc, next, next); len(names) > 0 && len(steps) > 0 && !svc.StartsAfterHold() {
+	if names := homes.Contested(after, svc, next, next); len(names) > 0 && len(steps) > 0 && !svc.StartsAfterHooks() {
 		notes = append(notes, "the task with "+homes.NameVolumes(names)+" stops meanwhile; see 'shoal docs migrations'")
 	}
 	return notes
@@ -51,9 +51,9 @@ func describeCanaries(before, after *store.Snapshot, id string) []string {
 	switch {
 	case !existed || !exists:
 		return nil
-	case old.OnTrial() && svc.Canary == nil:
+	case old.InCanaryPhase() && svc.Canary == nil:
 		return []string{"Its canaries would be removed."}
-	case svc.OnTrial():
+	case svc.InCanaryPhase():
 		return []string{"Its canaries would go on, and other new tasks get the previous version."}
 	case !svc.AwaitsPromotion():
 		return nil

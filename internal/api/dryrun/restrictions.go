@@ -6,25 +6,25 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/exposure"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
 // listEndedRestrictions returns a change for each kept restriction that a stack forgets.
 func (c comparison) listEndedRestrictions() (changes []shoalapi.DryRunChange) {
-	count := func(s *cluster.Stack) int { return len(s.HandRestrictions) }
+	count := func(s *cluster.Stack) int { return len(s.SavedRestrictions) }
 	for old := range store.List[*cluster.Stack](c.before) {
 		// A restriction also leaves the list when its service returns, but then it stays in the record.
-		stack, exists := store.Get[*cluster.Stack](c.after, old.ID)
-		if count(old) == 0 || (exists && count(stack) >= count(old)) {
+		record, exists := store.Get[*cluster.Stack](c.after, old.ID)
+		if count(old) == 0 || (exists && count(record) >= count(old)) {
 			continue
 		}
 
 		remaining := map[string]bool{}
-		for _, r := range stacks.ListKeptRestrictions(c.after, old.ID) {
+		for _, r := range stack.ListKeptRestrictions(c.after, old.ID) {
 			remaining[r.Name] = true
 		}
-		for _, r := range stacks.ListKeptRestrictions(c.before, old.ID) {
+		for _, r := range stack.ListKeptRestrictions(c.before, old.ID) {
 			if !remaining[r.Name] {
 				name := r.Name + " of " + old.ID
 				changes = append(changes, shoalapi.DryRunChange{Kind: "restriction", Name: name, Action: "remove"})

@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/monitor/tasklog"
 )
@@ -41,12 +41,12 @@ func newAPI(cfg Config, forked *control.Control, outside *journal) http.Handler 
 		Version:     cfg.Version,
 		Control:     forked,
 		Jobs:        forked,
-		Follows:     followStandIn{stacks.New(forked), outside},
+		Follows:     followStandIn{stack.New(forked), outside},
 		Upgrades:    forked,
 		SwarmImages: forked,
 		Logins:      forked,
 		Policies:    forked,
-		Stacks:      stacks.New(forked).WithBackups(cfg.Backups),
+		Stacks:      stack.New(forked).WithBackups(cfg.Backups),
 		Networks:    networkBackend{forked, cfg.Host, outside},
 		Alerts:      s,
 		Backups:     s,
@@ -212,7 +212,7 @@ func (s standIn) ReclaimDNSName(ctx context.Context, name string) error {
 
 // followStandIn notes the deploys that a change of a Git deployment would start.
 type followStandIn struct {
-	*stacks.Controller
+	*stack.Controller
 	outside *journal
 }
 

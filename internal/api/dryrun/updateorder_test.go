@@ -28,8 +28,8 @@ func TestPlanNamesTheVolumeThatForcesStopFirst(t *testing.T) {
 		s.Service("web", 1, func(web *cluster.Service) {
 			web.Spec.UpdateConfig = nil
 			web.Spec.Labels = map[string]string{
-				"shoal.http":         "www.example.test",
-				cluster.LabelReading: "compose",
+				"shoal.http":            "www.example.test",
+				cluster.LabelCompatMode: "compose",
 			}
 			c := web.Spec.TaskTemplate.ContainerSpec
 			c.Mounts = cluster.WithSlotVolumes(web.Spec.Name, "shop", c, []string{"/www"})

@@ -15,7 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/edge/owncert/certtest"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/usage"
@@ -31,7 +31,7 @@ func newCompleteAPI(t *testing.T) http.Handler {
 
 	c, node := apitest.Config(eng, sw), mockNode{emptyNode{sw.Control}}
 	c.Logins, c.Policies, c.Homes = sw.Control, sw.Control, sw.Control
-	c.Stacks, c.Follows = mockRestores{stacks.New(sw.Control)}, stacks.New(sw.Control)
+	c.Stacks, c.Follows = mockRestores{stack.New(sw.Control)}, stack.New(sw.Control)
 	c.Alerts, c.Backups, c.Disasters, c.DNS, c.DryRuns, c.Edge = node, node, node, node, node, node
 	c.Keeper, c.LogSearch, c.Metrics, c.OneOff, c.Power, c.Team = node, node, node, node, node, node
 	c.Control, c.FollowLogs, c.SwarmImages = node, node, node
@@ -61,7 +61,7 @@ func seedSwarm(t *testing.T, sw *apitest.Swarm) {
 		&cluster.Volume{ID: "lost", Name: "lost", Home: "gone", Epoch: 1, CopyOn: []string{"node2"}, Reports: replicas},
 		&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "vault", Address: "/vault"}, Password: "hush"},
 		&cluster.BackupPlace{Spec: cluster.BackupPlaceSpec{Name: "spare", Address: "/spare"}, Password: "hush"},
-		&cluster.Stack{ID: "gone", HandRestrictions: []cluster.HandRestriction{{Service: "gone_web", Part: "ports"}}},
+		&cluster.Stack{ID: "gone", SavedRestrictions: []cluster.SavedRestriction{{Service: "gone_web", Part: "ports"}}},
 		&cluster.Image{ID: "sha256:1", Names: []string{"swarm.alt/shop/web"}, Holders: []string{apitest.NodeID}},
 	)
 
@@ -81,7 +81,7 @@ func seedSwarm(t *testing.T, sw *apitest.Swarm) {
 }
 
 // mockRestores stands in for the nodes that would have a stack's checkpoint.
-type mockRestores struct{ *stacks.Controller }
+type mockRestores struct{ *stack.Controller }
 
 func (mockRestores) RestoreStack(context.Context, string, shoalapi.StackRestore) (*shoalapi.StackRestorePlan, error) {
 	return newSample[*shoalapi.StackRestorePlan](), nil

@@ -10,7 +10,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/check"
+	"shoal.dev/shoal/internal/control/stack/check"
 )
 
 // statusError is an error with an HTTP status that no errdefs class maps to.

@@ -95,7 +95,7 @@ func startCanary(w *world) {
 }
 
 func runHook(w *world) {
-	w.service.Held, w.service.PreviousSpec = &cluster.Hold{Started: 1, Task: "hook"}, &w.service.Spec
+	w.service.HookWait, w.service.PreviousSpec = &cluster.HookWait{Started: 1, Task: "hook"}, &w.service.Spec
 }
 
 func inPhase(p sleep.Phase) step {

@@ -80,7 +80,7 @@ func judgeStarts(r Records, s *cluster.Service, now time.Time) Intent {
 
 	isWaiting := waitsForHooks(s)
 	waiting := Intent{Reason: WaitingForHooks, Until: s.UpdatedAt.Add(maxHookTime)}
-	if isWaiting && s.StartsAfterHold() {
+	if isWaiting && s.StartsAfterHooks() {
 		return waiting
 	}
 
@@ -118,12 +118,12 @@ func hasFailedUpdate(s *cluster.Service) bool {
 }
 
 func waitsForHooks(s *cluster.Service) bool {
-	if s.Held != nil && s.Held.Failed {
+	if s.HookWait != nil && s.HookWait.Failed {
 		return false
 	}
 
 	// A service that is only waiting for its turn in a rollout keeps its tasks.
-	isHookRunning := s.Held != nil && (s.Held.Task != "" || s.StartsAfterHold())
+	isHookRunning := s.HookWait != nil && (s.HookWait.Task != "" || s.StartsAfterHooks())
 	return isHookRunning || len(s.UnmetDependencies()) > 0
 }
 

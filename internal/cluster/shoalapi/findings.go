@@ -12,9 +12,9 @@ type PlanFinding struct {
 	Remedy Remedy `json:"Remedy,omitzero"`
 }
 
-// IsLoss reports whether the finding is about something that the change takes away, so that a user may have to decide
-// on it.
-func (f PlanFinding) IsLoss() bool {
+// IsDestructive reports whether the finding is about something that the change takes away, so that a user may have to
+// decide on it.
+func (f PlanFinding) IsDestructive() bool {
 	return f.Remedy.Allow != "" || f.Remedy.Action == ActionPrune || f.Severity == SeverityRefusal
 }
 

@@ -133,8 +133,8 @@ const AllowUnbuilt = "unbuilt"
 // AllowSubmodules lets a commit read other repositories with a secret that is not its stack's own.
 const AllowSubmodules = "submodules"
 
-// GitGuards are those that only `stack follow` has.
-var GitGuards = []string{AllowUnbuilt, AllowSubmodules}
+// GitSafetyChecks are those that only `stack follow` has.
+var GitSafetyChecks = []string{AllowUnbuilt, AllowSubmodules}
 
 // GitRemote is a ref with all that it takes to read it.
 type GitRemote struct {

@@ -2,23 +2,23 @@ package shoalapi
 
 import "time"
 
-// HandChangeKind is the kind of a [HandChange].
-type HandChangeKind string
+// DriftKind is the kind of a [HandChange].
+type DriftKind string
 
-// The values of [HandChangeKind].
+// The values of [DriftKind].
 const (
-	HandStopped     HandChangeKind = "stopped"     // the service has no replicas
-	HandReplicas    HandChangeKind = "replicas"    // it has another number of replicas
-	HandRestriction HandChangeKind = "restriction" // its ports, routes or outbound access were narrowed
-	HandSetting     HandChangeKind = "setting"     // anything else in its spec
-	HandAdded       HandChangeKind = "added"       // the revision does not have the service
-	HandRemoved     HandChangeKind = "removed"     // only the revision has it
+	DriftStopped     DriftKind = "stopped"     // the service has no replicas
+	DriftReplicas    DriftKind = "replicas"    // it has another number of replicas
+	DriftRestriction DriftKind = "restriction" // its ports, routes or outbound access were narrowed
+	DriftSetting     DriftKind = "setting"     // anything else in its spec
+	DriftAdded       DriftKind = "added"       // the revision does not have the service
+	DriftRemoved     DriftKind = "removed"     // only the revision has it
 )
 
 // HandChange is a change by hand: a difference between a service and the live revision of its stack.
 type HandChange struct {
 	Service string
-	Kind    HandChangeKind
+	Kind    DriftKind
 	// Setting is the key in a Compose file, such as "environment". It is empty for a whole service.
 	Setting string `json:",omitempty"`
 	// Names lists the variables or labels that differ, without their values. Viewers do not get it.

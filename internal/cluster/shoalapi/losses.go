@@ -25,8 +25,8 @@ const (
 	AllowNoCheckpoint = "no-checkpoint" // a deploy goes on although its checkpoint has failed
 )
 
-// LossKinds lists what a [Submission] or a [Rollback] can allow.
-var LossKinds = []string{
+// DestructiveKinds lists what a [Submission] or a [Rollback] can allow.
+var DestructiveKinds = []string{
 	AllowData, AllowRoutes, AllowInputs, AllowSecrets, AllowRestrictions, AllowOrigin, AllowEmptyValues, AllowNewPaths,
 	AllowNoCheckpoint,
 }

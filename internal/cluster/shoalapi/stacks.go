@@ -82,7 +82,7 @@ type Submission struct {
 	RecreatesOnly []string `json:",omitempty"`
 	// TakesRejected lets a followed tag resolve to a digest that was rolled back.
 	TakesRejected bool `json:",omitempty"`
-	// Allow names the [LossKinds] that only warn. With OnlyWarns all do, unless the stack is protected.
+	// Allow names the [DestructiveKinds] that only warn. With OnlyWarns all do, unless the stack is protected.
 	Allow     []string `json:",omitempty"`
 	OnlyWarns bool     `json:",omitempty"`
 	// ListsLosses makes a dry run return refused losses in [Submitted.Findings] instead of failing.

@@ -62,7 +62,7 @@ func (s *Snapshot) ImageUsers() map[string][]string {
 
 	for svc := range List[*cluster.Service](s) {
 		addAll(&svc.Spec.TaskTemplate, svc.Spec.Name)
-		if svc.PreviousSpec != nil { // also the spec in force during a hold
+		if svc.PreviousSpec != nil { // also the spec in force during a wait for hooks
 			addAll(&svc.PreviousSpec.TaskTemplate, svc.Spec.Name)
 		}
 	}

@@ -99,7 +99,7 @@ func (s *Snapshot) WaitingTasks(state swarm.TaskState) iter.Seq[*cluster.Task] {
 	return listByIndex[*cluster.Task](s, byWaiting, string(state))
 }
 
-// WaitingServices returns the services that are held or have unmet dependencies.
+// WaitingServices returns the services that wait for their hooks or have unmet dependencies.
 func (s *Snapshot) WaitingServices() iter.Seq[*cluster.Service] {
 	return listByIndex[*cluster.Service](s, byWaiting, byWaiting)
 }

@@ -23,6 +23,31 @@ func (s *Snapshot) StackServices(stack string) []*cluster.Service {
 	})
 }
 
+// StackService returns the service with that full name, unless it belongs to another stack.
+func (s *Snapshot) StackService(stack, name string) (*cluster.Service, bool) {
+	if service, ok := s.ServiceByName(name); ok && service.Spec.Labels[cluster.LabelStack] == stack {
+		return service, true
+	}
+	return nil, false
+}
+
+// ListOfStack returns the records of one kind that belong to a stack. It reads all records of that kind.
+func ListOfStack[T cluster.Object](s *Snapshot, stack string) (found []T) {
+	for o := range List[T](s) {
+		if _, of := cluster.SubjectOf(o); of == stack {
+			found = append(found, o)
+		}
+	}
+	return found
+}
+
+// DeleteAll deletes records in a transaction.
+func DeleteAll[T cluster.Object](tx *Tx, records []T) {
+	for _, o := range records {
+		tx.Write(Delete(o))
+	}
+}
+
 // Revisions returns the configs that hold a stack's revisions, oldest first. A stack that is down has none.
 func (s *Snapshot) Revisions(stack string) []*cluster.Config {
 	if s.IsDown(stack) {

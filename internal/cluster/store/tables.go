@@ -92,7 +92,7 @@ func newSchema() (s tableSet) {
 		cluster.KindService: {
 			{name: byName, value: func(o cluster.Object) string { return o.(*cluster.Service).Spec.Name }},
 			{name: byWaiting, value: func(o cluster.Object) string {
-				if s := o.(*cluster.Service); s.Held != nil || len(s.UnmetDependencies()) > 0 {
+				if s := o.(*cluster.Service); s.HookWait != nil || len(s.UnmetDependencies()) > 0 {
 					return byWaiting
 				}
 

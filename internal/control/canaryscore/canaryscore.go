@@ -50,7 +50,7 @@ func (b *Board) Standing(svc *cluster.Service) verdict.Standing {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if e := b.trials[svc.ID]; svc.OnTrial() && e.startedAt.Equal(svc.Canary.StartedAt) {
+	if e := b.trials[svc.ID]; svc.InCanaryPhase() && e.startedAt.Equal(svc.Canary.StartedAt) {
 		return e.Standing
 	}
 	return verdict.Standing{}
@@ -62,7 +62,7 @@ func (b *Board) Score(snap *store.Snapshot, r Round) (scored []string) {
 	defer b.mu.Unlock()
 
 	for svc := range store.List[*cluster.Service](snap) {
-		if !svc.OnTrial() {
+		if !svc.InCanaryPhase() {
 			continue
 		}
 

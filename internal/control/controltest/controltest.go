@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/address"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/hooks"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/reconcile/reap"
@@ -99,7 +99,7 @@ func NewWorkers(t *testing.T, reg control.Registries) (*control.Control, *Worker
 func (r *Workers) Settle() {
 	r.Helper()
 	planners := []reconcile.Planner{
-		service.Planner{}, address.Planner{}, hold.Planner{}, placement.Planner{}, volume.Planner{}, reap.Planner{},
+		service.Planner{}, address.Planner{}, hooks.Planner{}, placement.Planner{}, volume.Planner{}, reap.Planner{},
 	}
 	for range 100 {
 		before := r.Store.Index()

@@ -1,5 +1,5 @@
-// Package depends judges a service's dependencies: whether they meet their conditions, and which of them a held
-// service still waits for. It is pure.
+// Package depends judges a service's dependencies: whether they meet their conditions, and which of them a service's
+// new template still waits for. It is pure.
 package depends
 
 import (
@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// Wait is what a held service waits for before its steps.
+// Wait lists the dependencies that a service waits for before its pre-start hooks.
 type Wait struct {
 	// For names the dependencies that are not ready for the new template.
 	For []string
@@ -21,9 +21,9 @@ type Wait struct {
 	BlockedBy string
 }
 
-// FindWait returns the dependencies that keep a service's template from its tasks: those that are held, and those that
-// must complete and have not. A step also needs the others to meet their conditions with their own new templates: it
-// has one try, and must not meet a database that is being restarted.
+// FindWait returns the dependencies that keep a service's template from its tasks: those that wait for their own hooks,
+// and those that must complete and have not. A hook also needs the others to meet their conditions with their own new
+// templates: it has one try, and must not meet a database that is being restarted.
 func FindWait(snap *store.Snapshot, s *cluster.Service) Wait {
 	return findWaitOnce(snap, s, map[string]bool{})
 }
@@ -31,22 +31,22 @@ func FindWait(snap *store.Snapshot, s *cluster.Service) Wait {
 // findWaitOnce notes the services that it visits in seen, so that a cycle of dependencies ends.
 func findWaitOnce(snap *store.Snapshot, s *cluster.Service, seen map[string]bool) (w Wait) {
 	seen[s.ID] = true
-	hasSteps := len(s.PreStartHooks()) > 0
+	hasHooks := len(s.PreStartHooks()) > 0
 	for _, d := range s.Dependencies() {
 		target, exists := snap.ResolveDependency(s, d)
 		switch {
 		case !exists:
-			if hasSteps && !slices.Contains(s.Met, d.String()) {
+			if hasHooks && !slices.Contains(s.Met, d.String()) {
 				w.For = append(w.For, d.Service)
 			}
-		case HoldsDependents(target):
+		case BlocksDependents(target):
 			w.For = append(w.For, target.Spec.Name)
-			if target.Held.Failed {
+			if target.HookWait.Failed {
 				w.BlockedBy = cmp.Or(w.BlockedBy, target.Spec.Name)
 			} else if !seen[target.ID] {
 				w.BlockedBy = cmp.Or(w.BlockedBy, findWaitOnce(snap, target, seen).BlockedBy)
 			}
-		case (hasSteps || d.MustComplete()) && !Satisfies(snap, target, d.Condition, true):
+		case (hasHooks || d.MustComplete()) && !Satisfies(snap, target, d.Condition, true):
 			w.For = append(w.For, target.Spec.Name)
 			if hasGivenUp(snap, target) {
 				w.BlockedBy = cmp.Or(w.BlockedBy, target.Spec.Name)
@@ -62,8 +62,9 @@ func HasCompleted(snap *store.Snapshot, s *cluster.Service) bool {
 	return Satisfies(snap, s, cluster.ServiceCompleted, true)
 }
 
-// HoldsDependents reports whether the service is held, and is meant to have tasks.
-func HoldsDependents(s *cluster.Service) bool { return s.Held != nil && !s.HoldIsIdle() }
+// BlocksDependents reports whether the services that depend on s must wait, because s waits for its own hooks and is
+// meant to have tasks.
+func BlocksDependents(s *cluster.Service) bool { return s.HookWait != nil && !s.HookWaitIsIdle() }
 
 // isCurrent reports whether the task is of the service's current run or, if that is no job, of its current template.
 func isCurrent(s *cluster.Service, t *cluster.Task) bool {

@@ -33,7 +33,7 @@ func DigestRecords(snap *store.Snapshot) string {
 			case *cluster.Session:
 				fmt.Fprintln(sum, o.ID)
 			case *cluster.Service: // after a restore, a step or a trial that had ended must not begin again
-				fmt.Fprintln(sum, o.ID, o.Version.Index, o.Held != nil, o.Canary != nil)
+				fmt.Fprintln(sum, o.ID, o.Version.Index, o.HookWait != nil, o.Canary != nil)
 			default:
 				fmt.Fprintln(sum, kind, o.Key(), o.GetMeta().Version.Index)
 			}

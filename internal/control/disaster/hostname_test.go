@@ -15,7 +15,9 @@ func TestARestoreKeepsTheHostnameOfAnOlderTask(t *testing.T) {
 	s := plantest.New(t)
 	s.Put(&cluster.Swarm{})
 	s.Node("n1")
-	s.Service("mq", 1, func(v *cluster.Service) { v.Spec.Labels = map[string]string{cluster.LabelReading: "compose"} })
+	s.Service("mq", 1, func(v *cluster.Service) {
+		v.Spec.Labels = map[string]string{cluster.LabelCompatMode: "compose"}
+	})
 	s.Settle(service.Planner{})
 	plantest.Change(s, s.Tasks("mq")[0].ID, func(t *cluster.Task) {
 		t.NodeID, t.Hostname, t.Status.State = "n1", "", swarm.TaskStateRunning

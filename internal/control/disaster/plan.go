@@ -21,8 +21,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/passwords"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/stack/passwords"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )

@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/control/drill"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/restore"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/edge/routes"
 	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -115,7 +115,7 @@ func describeServing(snap *store.Snapshot, svc *cluster.Service) status.Service 
 	hasFailed := status.UpdateFailed(&judged.Service)
 	inForce, hasSpec := svc.InForce()
 
-	waitsForUser := svc.AwaitsPromotion() && svc.Held == nil || svc.KeepsPrevious() && hasFailed
+	waitsForUser := svc.AwaitsPromotion() && svc.HookWait == nil || svc.KeepsPrevious() && hasFailed
 	hasEnded := len(judged.Tasks) > 0 && !slices.ContainsFunc(judged.Tasks, (*cluster.Task).WantsToRun)
 	hasGivenUp := hasEnded && !status.RestartsAlways(&svc.Service) && status.HasFailed(judged.Tasks[0])
 	switch {

@@ -126,7 +126,7 @@ func changeRandomRecord(t *rapid.T, tx *store.Tx) {
 		task.Status.State = []swarm.TaskState{"running", "running", "starting", "assigned", "failed"}[pick(5)]
 		task.DesiredState = []swarm.TaskState{"running", "running", "shutdown"}[pick(3)]
 		task.Status.ContainerStatus = &swarm.ContainerStatus{ContainerID: fmt.Sprint("containerid", pick(2))}
-		task.Labels = map[string]string{cluster.LabelReading: "compose"}
+		task.Labels = map[string]string{cluster.LabelCompatMode: "compose"}
 		switch pick(10) {
 		case 8:
 			task.Side = &cluster.Side{}

@@ -5,7 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/stackmask"
+	"shoal.dev/shoal/internal/control/stack/redact"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -23,7 +23,7 @@ func maskReport(snap *store.Snapshot, st *protocol.TaskStatus) {
 		return
 	}
 
-	m := stackmask.ForTask(snap, t)
+	m := redact.ForTask(snap, t)
 	st.Status.Err = m.Hide(st.Status.Err)
 	if hasCause {
 		st.Status.Message = m.Hide(st.Status.Message)

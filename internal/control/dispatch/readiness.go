@@ -11,8 +11,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/dataverdict"
-	"shoal.dev/shoal/internal/control/routecheck"
+	"shoal.dev/shoal/internal/control/stack/datasafety"
+	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -29,7 +29,7 @@ const (
 // readinessOf returns what the task's node must know to judge whether it is ready, or nil if there is nothing.
 func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	isReplica := !t.IsSide() && t.JobIteration == nil
-	mayMigrate := t.IsStep() || (!t.IsSide() && t.JobIteration != nil)
+	mayMigrate := t.IsHook() || (!t.IsSide() && t.JobIteration != nil)
 	if !isReplica && !mayMigrate {
 		return nil
 	}
@@ -40,7 +40,7 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 	}
 
 	stack := v.snap.StackOf(svc)
-	needsEvidence := dataverdict.NeedsEvidence(stack, svc, t)
+	needsEvidence := datasafety.NeedsEvidence(stack, svc, t)
 	if mayMigrate {
 		if !needsEvidence {
 			return nil
@@ -55,28 +55,28 @@ func (v *view) readinessOf(t *cluster.Task) *cluster.Readiness {
 		v.readiness.Store(spec, cached)
 	}
 
-	readiness := cached.(*cluster.Readiness)
+	r := cached.(*cluster.Readiness)
 	proxied := status.ListAwaitedProxiedPorts(spec, v.hasEdge, t)
-	if readiness != nil && len(proxied) > 0 {
-		readiness = new(*readiness)
-		readiness.Routed = slices.Concat(readiness.Routed, proxied)
+	if r != nil && len(proxied) > 0 {
+		r = new(*r)
+		r.Routed = slices.Concat(r.Routed, proxied)
 	}
 
-	requests, baseline := routecheck.ListAwaited(v.snap, stack, t), routecheck.FindBaseline(stack, t)
+	requests, baseline := readiness.ListAwaited(v.snap, stack, t), readiness.FindBaseline(stack, t)
 	isAsked := len(requests) > 0 || baseline != nil
-	if isAsked && readiness != nil && readiness.AwaitsPorts {
-		readiness = new(*readiness)
-		readiness.Requests, readiness.Baseline = requests, baseline
+	if isAsked && r != nil && r.AwaitsPorts {
+		r = new(*r)
+		r.Requests, r.Baseline = requests, baseline
 	}
 
 	if needsEvidence {
-		readiness = new(*cmp.Or(readiness, &cluster.Readiness{}))
-		readiness.ReportsWrites = true
+		r = new(*cmp.Or(r, &cluster.Readiness{}))
+		r.ReportsWrites = true
 
 		check := stack.ActiveWriteCheck()
-		readiness.ScansNow = check != nil && slices.Contains(check.Services, svc.ID)
+		r.ScansNow = check != nil && slices.Contains(check.Services, svc.ID)
 	}
-	return readiness
+	return r
 }
 
 // specToServe returns the spec whose routes and ports a task must serve. That is its service's, unless a rollout has

@@ -45,10 +45,10 @@ func TestVolumesDerivedInStepsEqualThoseFromScratch(t *testing.T) {
 			case action == "service":
 				plantest.Change(w, "db", func(s *cluster.Service) {
 					m := mount.Mount{Type: mount.Type(pick("volume", "bind")), Source: "data"}
-					s.PreviousSpec, s.Held = &s.Clone().(*cluster.Service).Spec, nil
+					s.PreviousSpec, s.HookWait = &s.Clone().(*cluster.Service).Spec, nil
 					s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{m}
 					if pick("hold", "go on") == "hold" {
-						s.Held = &cluster.Hold{}
+						s.HookWait = &cluster.HookWait{}
 					}
 				})
 			case !hasVolume:

@@ -5,7 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/exposure"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
 // storeLocks turns what version 0.7.0 has remembered of removed checks into locks. A live check needs no record.

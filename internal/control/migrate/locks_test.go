@@ -9,9 +9,9 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/exposure"
 	"shoal.dev/shoal/internal/control/migrate"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 	"shoal.dev/shoal/internal/edge/routes"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/restore"
+	"shoal.dev/shoal/internal/control/stack/restorepoint"
 )
 
 // recordReplacedData describes in each volume the data that a restore of 0.6.0 has set aside. That version has recorded
@@ -50,7 +50,7 @@ func findReplacedData(stack *cluster.Stack, volumeID string, f cluster.FormerHom
 	// The data has also seen the revisions that failed between its own and the restore.
 	before := replaced.Revision + 1
 	for _, o := range stack.Outcomes {
-		if _, isRestore := restore.FindRestore(o); isRestore && o.Number > replaced.Revision {
+		if _, isRestore := restorepoint.FindRestore(o); isRestore && o.Number > replaced.Revision {
 			before = o.Number
 			break
 		}

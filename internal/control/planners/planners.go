@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/authority"
 	"shoal.dev/shoal/internal/control/reconcile/autoscale"
 	"shoal.dev/shoal/internal/control/reconcile/clock"
-	"shoal.dev/shoal/internal/control/reconcile/hold"
+	"shoal.dev/shoal/internal/control/reconcile/hooks"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/images"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
@@ -32,7 +32,7 @@ func All() []reconcile.Planner {
 		idle.Planner{},
 		service.Planner{},
 		address.Planner{},
-		hold.Planner{},
+		hooks.Planner{},
 		placement.Planner{},
 		rebalance.Planner{},
 		restore.Planner{},

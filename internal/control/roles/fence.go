@@ -229,7 +229,7 @@ func (f fence) checkHeld(e store.Event) error {
 	keepsSame := s != nil && sameEncoding(old.PreviousSpec, s.PreviousSpec)
 	switch {
 	case keepsSame && s.AwaitsPromotion() && !old.KeepsPrevious(): // it comes into force again
-	case old.Held == nil && old.Canary == nil, keepsSame && f.sameButForScale(old.Spec, s.Spec):
+	case old.HookWait == nil && old.Canary == nil, keepsSame && f.sameButForScale(old.Spec, s.Spec):
 		return nil
 	}
 

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/derive"
+	"shoal.dev/shoal/internal/control/stack/previewpolicy"
 )
 
 // WithRecords gives the person in ctx, if there is one, these [Person.Records].
@@ -108,7 +108,7 @@ func (p Person) checkPreviewChange(snap *store.Snapshot, e store.Event, preview 
 		err = fmt.Errorf("a value that no admin has named with 'shoal stack previews %s --secret'", preview.Parent)
 	case e.Kind == cluster.KindService: // no admin has allowed what it had before
 		err = cmp.Or(f.checkService(nil, specOf(e.New)), checkPreviewService(preview, specOf(e.New)),
-			derive.CheckService(snap, preview, specOf(e.Old), specOf(e.New)))
+			previewpolicy.CheckService(snap, preview, specOf(e.Old), specOf(e.New)))
 		if err != nil {
 			err = fmt.Errorf("%w\nTo change a service only in previews, use compose.preview.yaml", err)
 		}

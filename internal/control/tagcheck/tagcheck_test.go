@@ -21,7 +21,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -80,7 +80,7 @@ func (w *world) beginTerm() {
 	checker := &tagcheck.Checker{
 		Store:   w.store,
 		Tags:    w.control,
-		Updates: stacks.New(w.control),
+		Updates: stack.New(w.control),
 		Log:     slog.New(slog.DiscardHandler),
 	}
 	running.Go(func() { checker.Run(ctx) })

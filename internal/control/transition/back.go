@@ -10,26 +10,26 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// GoBack returns a service to its PreviousSpec, which must exist, after a [FailedUpdate] or a [FailedTrial]. It reports
-// false, and changes nothing, if the service has to keep its new program.
+// GoBack returns a service to its PreviousSpec, which must exist, after a [FailedUpdate] or a [FailedHookOrCanary]. It
+// reports false, and changes nothing, if the service has to keep its new program.
 func GoBack(snap *store.Snapshot, s *cluster.Service, cause Cause, why cluster.UpdateMessage, now time.Time) bool {
 	// After a failed hook or failed canaries, the replicas have never had the new program.
 	if cause == FailedUpdate && waitsForVerdict(snap, s) {
 		return false
 	}
-	if cause == FailedTrial && keepsUnstartedSpec(snap, s) {
+	if cause == FailedHookOrCanary && keepsUnstartedSpec(snap, s) {
 		return false
 	}
 
-	way := Return{Cause: cause, To: s.PreviousSpec}
+	revert := Revert{Cause: cause, To: s.PreviousSpec}
 	failed, hasCheckedImage := s.Spec, s.HasCheckedImage()
-	back, _ := way.Spec(s)
-	if s.OnTrial() || cluster.IsStopped(&failed) {
+	back, _ := revert.Spec(s)
+	if s.InCanaryPhase() || cluster.IsStopped(&failed) {
 		back.Mode = failed.Mode // only the canaries go, and no other task stops or starts
 	}
 
-	// No rollback may lead to the failed spec.
-	s.Spec, s.PreviousSpec, s.Held, s.Canary = *back, nil, nil, nil
+	// The failed spec must not become the target of a later rollback.
+	s.Spec, s.PreviousSpec, s.HookWait, s.Canary = *back, nil, nil, nil
 	why.Reason = cluster.UpdateRolledBack
 	s.UpdateStatus = newStatus(swarm.UpdateStateRollbackStarted, why.String(), now)
 
@@ -39,33 +39,33 @@ func GoBack(snap *store.Snapshot, s *cluster.Service, cause Cause, why cluster.U
 	return true
 }
 
-// Withdraw is [GoBack] for a [Withdrawal] of the change c. The service stays held until a hook that runs has ended. One
-// that has been held since its creation has no spec to return to, and pauses.
+// Withdraw is [GoBack] for a [Withdrawal] of the change c. The service waits until a running hook has ended. A new
+// service that is still waiting for its first hooks has no spec to return to, and pauses.
 func Withdraw(s *cluster.Service, c *cluster.ServiceChange, now time.Time) {
 	if s.PreviousSpec == nil {
 		SetGate(s, false)
-		s.Held.Failed = true
+		s.HookWait.Failed = true
 		s.UpdateStatus = newStatus(swarm.UpdateStatePaused, cluster.UpdatePaused.Message("its revision did not go live"), now)
 		return
 	}
 
-	way := Return{Cause: Withdrawal, To: s.PreviousSpec, Change: c}
-	if s.StartsAfterHold() && c.Before != nil && cluster.IsStopped(c.Before) {
-		way.To = c.Before // it has the settings that were stored since the stop
+	revert := Revert{Cause: Withdrawal, To: s.PreviousSpec, Change: c}
+	if s.StartsAfterHooks() && c.Before != nil && cluster.IsStopped(c.Before) {
+		revert.To = c.Before // it has the settings that were stored since the stop
 	}
 
-	back, _ := way.Spec(s)
-	if !s.StartsAfterHold() { // or the replicas that were meant for the new template would start the old one
+	back, _ := revert.Spec(s)
+	if !s.StartsAfterHooks() { // or the replicas that were meant for the new template would start the old one
 		back.Mode = s.Spec.Mode
 	}
-	s.Spec, s.Held, s.Canary = *back, &cluster.Hold{}, nil
+	s.Spec, s.HookWait, s.Canary = *back, &cluster.HookWait{}, nil
 	reportWaiting(s, now)
 }
 
-// StopFirstHooks is a [ServiceRollback] of a service that has been held since its creation. It has no spec to return
-// to, so the hold planner stops its hook and pauses it.
+// StopFirstHooks is a [ServiceRollback] of a service that has waited for its hooks since its creation. It has no spec
+// to return to, so the hooks planner stops its hook and pauses it.
 func StopFirstHooks(s *cluster.Service, now time.Time) {
-	s.Held, s.UpdateStatus = &cluster.Hold{Abandoned: true}, requestedRollback(now)
+	s.HookWait, s.UpdateStatus = &cluster.HookWait{Abandoned: true}, requestedRollback(now)
 }
 
 func requestedRollback(now time.Time) *swarm.UpdateStatus {
@@ -78,14 +78,14 @@ func returnByRequest(s, old *cluster.Service, r Request) {
 	if old.KeepsPrevious() {
 		s.PreviousSpec = old.PreviousSpec
 	}
-	if old.Held != nil {
-		s.Held = &cluster.Hold{Abandoned: true} // the hold planner stops its hook
+	if old.HookWait != nil {
+		s.HookWait = &cluster.HookWait{Abandoned: true} // the hooks planner stops its hook
 	}
 	s.Canary = nil
 
 	switch r.Back {
 	case ServiceRollback:
-		if old.OnTrial() {
+		if old.InCanaryPhase() {
 			s.Spec.Mode = old.Spec.Mode // only the canaries go, and no other task stops
 		}
 	case FailedRevision:
@@ -96,18 +96,18 @@ func returnByRequest(s, old *cluster.Service, r Request) {
 // undoRevision makes the undo of a rollout look like the service's own failure action.
 func undoRevision(s, old *cluster.Service, r Request) {
 	if returnsToUnstartedSpec(s, old) { // its hooks are still due at the next start
-		s.Held = &cluster.Hold{}
+		s.HookWait = &cluster.HookWait{}
 		Idle(s)
 		return
 	}
 
 	// The service's own failure action or a withdrawal has come first, and the undo only completes its other settings.
 	hasReturned := cluster.SameTemplate(&s.Spec, &old.Spec)
-	if hasReturned && (old.Held != nil || IsRollback(old) || status.UpdateFailed(&old.Service)) {
-		s.PreviousSpec, s.UpdateStatus, s.Held = old.PreviousSpec, old.UpdateStatus, old.Held
+	if hasReturned && (old.HookWait != nil || IsRollback(old) || status.UpdateFailed(&old.Service)) {
+		s.PreviousSpec, s.UpdateStatus, s.HookWait = old.PreviousSpec, old.UpdateStatus, old.HookWait
 		return
 	}
-	if s.Held != nil {
+	if s.HookWait != nil {
 		return // the replicas still have the earlier template
 	}
 

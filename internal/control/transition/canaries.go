@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// updateCanaries begins, keeps or ends the canaries of a service that a user updates. Its hold is settled already.
+// updateCanaries begins, keeps or ends the canaries of a service that a user updates. updateHookWait has run already.
 func updateCanaries(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
 	settings, _ := cluster.CanariesOf(&s.Spec) // validated with the spec
 	changesTasks := !cluster.SameTasks(&s.Spec, &old.Spec)
@@ -23,7 +23,7 @@ func updateCanaries(snap *store.Snapshot, s, old *cluster.Service, now time.Time
 	keepsCanaries := !changesTasks && old.Canary != nil && (!old.AwaitsPromotion() || hasSameCanaries(settings, old))
 	switch {
 	case keepsCanaries:
-		if s.Held == nil {
+		if s.HookWait == nil {
 			s.UpdateStatus = old.UpdateStatus
 		}
 	case settings == nil, !changesTasks && !old.KeepsPrevious():
@@ -34,7 +34,7 @@ func updateCanaries(snap *store.Snapshot, s, old *cluster.Service, now time.Time
 		s.Canary = nil // there is nothing to compare with
 	default:
 		s.Canary = &cluster.Canary{}
-		if s.Held == nil && s.Replicas() > 0 {
+		if s.HookWait == nil && s.Replicas() > 0 {
 			Begin(s, now)
 		}
 	}
@@ -59,12 +59,12 @@ func SetCanaries(s *cluster.Service, canary cluster.Canary, activity string, now
 	Report(s, activity, now)
 }
 
-// Promote lets the template of a service that awaits promotion go to all slots: at once, or when its hold ends. how
-// begins with "promoted".
+// Promote lets the template of a service that awaits promotion go to all slots: at once, or when its wait for hooks
+// ends. how begins with "promoted".
 func Promote(s *cluster.Service, how string, now time.Time) {
 	s.Canary = new(*s.Canary)
 	s.Canary.Promotion = how
-	if s.Held == nil {
+	if s.HookWait == nil {
 		Report(s, how, now)
 	}
 }

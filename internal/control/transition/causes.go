@@ -6,14 +6,15 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control/losses"
+	"shoal.dev/shoal/internal/control/stack/destructive"
 )
 
 // Cause is why a service gets another spec. This is the one list of them. Three packages act on a cause: this one says
-// what stays when a service goes back, byhand which changes by hand a revision keeps, and stacks how it rolls out.
+// what stays when a service goes back, drift which manual changes a revision keeps, and stack how it rolls out.
 type Cause int
 
-// The first group gives a service a new spec. The second takes it back automatically, and the third at a person's word.
+// The first group gives a service a new spec. The second takes it back automatically, and the third at a user's
+// request.
 const (
 	// Forward is an update of one service. It also stands for the next three in a [Request].
 	Forward Cause = iota
@@ -28,9 +29,10 @@ const (
 	FailedRevision
 	// FailedUpdate is a service's own failure action after its new replicas have failed.
 	FailedUpdate
-	// FailedTrial is the same after a hook has failed, and what always follows failed canaries.
-	FailedTrial
-	// Withdrawal takes from a service a template that it had only for its hooks or canaries, when its revision ends.
+	// FailedHookOrCanary is the same after a hook has failed, and what always follows failed canaries.
+	FailedHookOrCanary
+	// Withdrawal takes back a template that only a service's hooks or canaries have run, because its revision has
+	// ended.
 	Withdrawal
 
 	// ServiceRollback is `service rollback`, as in Docker.
@@ -58,22 +60,23 @@ func (c Cause) ReplacesData() bool { return c == RollbackWithData || c == Restor
 type rule struct {
 	// keepsPorts is for the causes that pass no checks: another service may have claimed the earlier ports.
 	keepsPorts bool
-	// keepChangesByHand carries over what another command has changed of the exposure during a rollout.
-	keepChangesByHand func(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceChange) (kept []string)
+	// keepDrift carries over what another command has changed of the exposure during a rollout.
+	keepDrift func(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceChange) (kept []string)
 	// keepsRestrictions means that nothing opens which the spec in force has closed.
 	keepsRestrictions bool
 }
 
-// rules is the table of the automatic ways back. A person's rollback has no row: the check for losses judges it.
+// rules has a row for each kind of automatic rollback. A rollback that a user asks for has no row, because the check
+// for destructive changes judges it.
 var rules = map[Cause]rule{
-	FailedRevision: {keepsRestrictions: true, keepChangesByHand: keepClosed},
-	FailedUpdate:   {keepsPorts: true, keepsRestrictions: true},
-	FailedTrial:    {keepsPorts: true, keepsRestrictions: true},
-	Withdrawal:     {keepsPorts: true, keepChangesByHand: keepChangedExposure},
+	FailedRevision:     {keepsRestrictions: true, keepDrift: keepClosed},
+	FailedUpdate:       {keepsPorts: true, keepsRestrictions: true},
+	FailedHookOrCanary: {keepsPorts: true, keepsRestrictions: true},
+	Withdrawal:         {keepsPorts: true, keepDrift: keepChangedExposure},
 }
 
-// Return is one service's way back.
-type Return struct {
+// Revert is the automatic rollback of one service to an earlier spec.
+type Revert struct {
 	Cause Cause
 	// To is the earlier spec. It is nil if the failed revision has created the service.
 	To *swarm.ServiceSpec
@@ -82,7 +85,7 @@ type Return struct {
 }
 
 // Spec returns a copy of r.To with all that stays of the service's exposure, and the names of the restrictions in that.
-func (r Return) Spec(s *cluster.Service) (back *swarm.ServiceSpec, kept []string) {
+func (r Revert) Spec(s *cluster.Service) (back *swarm.ServiceSpec, kept []string) {
 	rule := rules[r.Cause]
 	inForce, _ := s.InForce()
 	back, current := cluster.CloneSpec(r.To), inForce.Spec
@@ -91,11 +94,11 @@ func (r Return) Spec(s *cluster.Service) (back *swarm.ServiceSpec, kept []string
 		keepPorts(back, &s.Spec)
 		current.EndpointSpec = s.Spec.EndpointSpec
 	}
-	if rule.keepChangesByHand != nil {
-		kept = rule.keepChangesByHand(back, s, r.Change)
+	if rule.keepDrift != nil {
+		kept = rule.keepDrift(back, s, r.Change)
 	}
 	if rule.keepsRestrictions {
-		kept = append(kept, losses.KeepRestrictions(back, &current)...)
+		kept = append(kept, destructive.KeepRestrictions(back, &current)...)
 	}
 	return back, kept
 }
@@ -118,7 +121,7 @@ func keepClosed(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceC
 	if c.Progress != cluster.ChangeMade || IsRollback(s) {
 		return nil
 	}
-	return losses.KeepClosed(back, c.Spec, &s.Spec)
+	return destructive.KeepClosed(back, c.Spec, &s.Spec)
 }
 
 // keepChangedExposure keeps the labels of an exposure that another command has changed before the rollout's last move.

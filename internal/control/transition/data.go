@@ -5,29 +5,29 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/dataverdict"
+	"shoal.dev/shoal/internal/control/stack/datasafety"
 )
 
 // waitsForVerdict reports whether a service must pause instead of obeying its own failure action, because the verdict
-// on its data is against that, or needs the rollout's write check. The failure action keeps Docker's behavior after an
-// update by hand, and in the mode swarm.
+// on its data is against that, or needs the rollout's write check. The failure action keeps Docker's behavior after
+// `service update`, and in the mode swarm.
 func waitsForVerdict(snap *store.Snapshot, s *cluster.Service) bool {
 	stack := snap.StackOf(s)
 	if !cluster.IsComposeMode(s.Spec.Labels) || !isFromDeploy(stack, s) {
 		return false
 	}
 
-	verdict := dataverdict.Judge(snap, dataverdict.Case{Stack: stack, Service: s, To: s.PreviousSpec})
+	verdict := datasafety.Judge(snap, datasafety.Case{Stack: stack, Service: s, To: s.PreviousSpec})
 	return verdict.KeepsNewProgram || verdict.IsOpen || sharesNewFiles(snap, stack, s)
 }
 
-// sharesNewFiles reports whether the way back would change the files in a seeded volume under another service. Only the
+// sharesNewFiles reports whether a rollback would change the files in a seeded volume under another service. Only the
 // rollout's undo can take both back.
 func sharesNewFiles(snap *store.Snapshot, stack *cluster.Stack, s *cluster.Service) bool {
 	services := snap.StackServices(stack.ID)
 	return s.PreviousSpec != nil && slices.ContainsFunc(services, func(other *cluster.Service) bool {
 		return other.ID != s.ID &&
-			dataverdict.FindContestedVolume(&s.PreviousSpec.TaskTemplate, &other.Spec.TaskTemplate) != ""
+			datasafety.FindContestedVolume(&s.PreviousSpec.TaskTemplate, &other.Spec.TaskTemplate) != ""
 	})
 }
 

@@ -1,5 +1,5 @@
 // Package transition owns the state of a service's update. It is pure, and the only package that writes the fields
-// PreviousSpec, Held, Canary and UpdateStatus. Planners, requests and a stack's rollout decide when a transition is
+// PreviousSpec, HookWait, Canary and UpdateStatus. Planners, requests and a stack's rollout decide when a transition is
 // due, call it on their copy of the service, and store the result.
 //
 // [PhaseOf] derives one of these phases from the four fields:
@@ -18,7 +18,7 @@
 //
 // # Going back
 //
-// Each automatic [Cause] has a row in one table, which says what stays as it is when a service goes back. A [Return] reads that
-// table. The planners and a withdrawal then write the service with [GoBack]. The other causes pass the checks of a
-// request first, and so come through [Update].
+// Each automatic [Cause] has a row in one table, which says what stays as it is when a service goes back. A [Revert]
+// reads that table. The planners and a withdrawal then write the service with [GoBack]. The other causes pass the
+// checks of a request first, and so come through [Update].
 package transition

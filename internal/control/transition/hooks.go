@@ -13,14 +13,15 @@ import (
 	"shoal.dev/shoal/internal/control/depends"
 )
 
-// updateHold begins, restarts or keeps the hold of a service that a user creates or updates. old is nil for a creation.
-func updateHold(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
-	if old == nil || old.Held == nil {
-		if !needsHold(snap, s, old) {
+// updateHookWait begins, restarts or keeps the wait for hooks of a service that a user creates or updates. old is nil
+// for a creation.
+func updateHookWait(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
+	if old == nil || old.HookWait == nil {
+		if !needsHookWait(snap, s, old) {
 			return
 		}
 
-		beginHold(s, old, now)
+		beginHookWait(s, old, now)
 		if isUnstarted(snap, old) {
 			s.PreviousSpec = nil // or its waiting tasks would start with the earlier template
 		}
@@ -29,25 +30,25 @@ func updateHold(snap *store.Snapshot, s, old *cluster.Service, now time.Time) {
 
 	s.PreviousSpec = old.PreviousSpec
 	changesTemplate := !cluster.SameTemplate(&s.Spec, &old.Spec)
-	isStart := old.StartsAfterHold() && cluster.IsStopped(&old.Spec) && !cluster.IsStopped(&s.Spec)
-	isRetry := old.Held.Failed && (isStart || !isOnlyScaled(s, old))
+	isStart := old.StartsAfterHooks() && cluster.IsStopped(&old.Spec) && !cluster.IsStopped(&s.Spec)
+	isRetry := old.HookWait.Failed && (isStart || !isOnlyScaled(s, old))
 	if changesTemplate || isRetry {
-		beginHold(s, old, now)
+		beginHookWait(s, old, now)
 		return
 	}
 
 	s.UpdateStatus = old.UpdateStatus
-	if !s.Held.Failed && !s.Held.Abandoned {
+	if !s.HookWait.Failed && !s.HookWait.Abandoned {
 		reportWaiting(s, now)
 	}
 	if startsRun(s, old) {
-		s.Held = new(*s.Held)
-		s.Held.Run = s.JobStatus.JobIteration.Index
+		s.HookWait = new(*s.HookWait)
+		s.HookWait.Run = s.JobStatus.JobIteration.Index
 	}
 }
 
-// needsHold reports whether a service that is not held has to be.
-func needsHold(snap *store.Snapshot, s, old *cluster.Service) bool {
+// needsHookWait reports whether an update must wait for hooks or dependencies. The service does not wait yet.
+func needsHookWait(snap *store.Snapshot, s, old *cluster.Service) bool {
 	switch {
 	case old != nil && cluster.SameTemplate(&s.Spec, &old.Spec):
 		return false
@@ -59,11 +60,12 @@ func needsHold(snap *store.Snapshot, s, old *cluster.Service) bool {
 		return len(depends.FindWait(snap, s).For) > 0
 	}
 
-	// The first tasks of a new service wait for its dependencies in any case. But if one of those is held and
-	// then rolled back, its old tasks would meet the condition, and this service would start without their hooks.
+	// The first tasks of a new service wait for its dependencies in any case. But if a dependency waits for its hooks
+	// and is then rolled back, its old tasks would meet the condition, and this service would start without their
+	// hooks.
 	return slices.ContainsFunc(s.Dependencies(), func(d cluster.Dependency) bool {
 		target, ok := snap.ResolveDependency(s, d)
-		return ok && depends.HoldsDependents(target)
+		return ok && depends.BlocksDependents(target)
 	})
 }
 
@@ -88,20 +90,20 @@ func isUnstarted(snap *store.Snapshot, s *cluster.Service) bool {
 	return len(s.UnmetDependencies()) > 0
 }
 
-func beginHold(s, old *cluster.Service, now time.Time) {
-	s.Held = &cluster.Hold{Gated: old != nil && old.Held != nil && old.Held.Gated}
+func beginHookWait(s, old *cluster.Service, now time.Time) {
+	s.HookWait = &cluster.HookWait{Gated: old != nil && old.HookWait != nil && old.HookWait.Gated}
 	if old != nil && (startsRun(s, old) || old.RunWaits()) {
-		s.Held.Run = s.JobStatus.JobIteration.Index
+		s.HookWait.Run = s.JobStatus.JobIteration.Index
 	}
 
-	s.UpdateStatus = nil // or the hold would keep the start of the earlier update
+	s.UpdateStatus = nil // or the wait for hooks would keep the start of the earlier update
 	reportWaiting(s, now)
 }
 
-// reportWaiting sets the status of a held service of which nothing has failed.
+// reportWaiting sets the status of a waiting service of which nothing has failed.
 func reportWaiting(s *cluster.Service, now time.Time) {
 	switch {
-	case s.HoldIsIdle():
+	case s.HookWaitIsIdle():
 		Idle(s)
 	case !hasState(s, swarm.UpdateStateUpdating):
 		Begin(s, now)
@@ -112,40 +114,41 @@ func startsRun(s, old *cluster.Service) bool {
 	return s.JobStatus != nil && s.JobStatus.JobIteration != old.JobStatus.JobIteration
 }
 
-// isOnlyScaled reports whether the update changes the number of replicas, and no label. Who scales a service in
-// trouble does not ask for its migration to run again.
+// isOnlyScaled reports whether the update changes the number of replicas, and no label. A user who scales a failing
+// service does not ask for its migration to run again.
 func isOnlyScaled(s, old *cluster.Service) bool {
 	return !reflect.DeepEqual(s.Spec.Mode, old.Spec.Mode) && maps.Equal(s.Spec.Labels, old.Spec.Labels)
 }
 
-// StartHook records the task of a held service's next hook. Both must be stored together, so that no hook runs twice.
+// StartHook records the task of a waiting service's next hook. Both must be stored together, so that no hook runs
+// twice.
 func StartHook(s *cluster.Service, hook *cluster.Task, now time.Time) {
-	s.Held = &cluster.Hold{
-		Started: s.Held.Started + 1,
+	s.HookWait = &cluster.HookWait{
+		Started: s.HookWait.Started + 1,
 		Task:    hook.ID,
-		Run:     s.Held.Run,
-		Gated:   s.Held.Gated,
+		Run:     s.HookWait.Run,
+		Gated:   s.HookWait.Gated,
 	}
 	Report(s, cluster.DescribeHook(hook), now)
 }
 
-// PassHook records that the last hook of a gated service has succeeded. The service stays held.
+// PassHook records that the last hook of a gated service has succeeded. The service goes on waiting for its turn.
 func PassHook(s *cluster.Service, now time.Time) {
-	s.Held = &cluster.Hold{Started: s.Held.Started, Run: s.Held.Run, Gated: true}
+	s.HookWait = &cluster.HookWait{Started: s.HookWait.Started, Run: s.HookWait.Run, Gated: true}
 	Report(s, "its steps have succeeded", now)
 }
 
-// SetGate says whether a service stays held after its last hook. It does nothing to a service that is not held.
+// SetGate says whether a service goes on waiting after its last hook. It does nothing to a service that does not wait.
 func SetGate(s *cluster.Service, isGated bool) {
-	if s.Held != nil {
-		s.Held = new(*s.Held)
-		s.Held.Gated = isGated
+	if s.HookWait != nil {
+		s.HookWait = new(*s.HookWait)
+		s.HookWait.Gated = isGated
 	}
 }
 
-// Release ends a hold.
+// Release ends a service's wait for its hooks, so that its replicas get the new template.
 func Release(s *cluster.Service, now time.Time) {
-	s.Held = nil
+	s.HookWait = nil
 	switch {
 	case s.JobStatus != nil, s.PreviousSpec == nil: // neither a job nor a first start has tasks to replace
 		s.UpdateStatus = nil
@@ -154,14 +157,14 @@ func Release(s *cluster.Service, now time.Time) {
 	}
 }
 
-// Block pauses a held service for as long as a dependency has failed. It goes on by itself when that recovers.
+// Block pauses a waiting service for as long as a dependency has failed. It goes on by itself when that recovers.
 func Block(s *cluster.Service, reason string, now time.Time) {
 	s.UpdateStatus = nextStatus(s, swarm.UpdateStatePaused, cluster.UpdatePaused.Message(reason), now)
 }
 
-// FailHold pauses a held service until a user acts.
-func FailHold(s *cluster.Service, reason string, now time.Time) {
-	s.Held = new(*s.Held)
-	s.Held.Failed, s.Held.Abandoned = true, false
+// FailHookWait pauses a waiting service until a user acts.
+func FailHookWait(s *cluster.Service, reason string, now time.Time) {
+	s.HookWait = new(*s.HookWait)
+	s.HookWait.Failed, s.HookWait.Abandoned = true, false
 	Block(s, reason, now)
 }

@@ -15,7 +15,8 @@ type Phase string
 
 // The phases of an update.
 const (
-	// Steady means that no update is under way. One that needs no hold is steady until the service planner begins it.
+	// Steady means that no update is under way. An update without hooks to wait for is steady until the service planner
+	// begins it.
 	Steady Phase = "steady"
 	// WaitsForHooks includes the wait for the service's dependencies.
 	WaitsForHooks Phase = "waits for hooks"
@@ -33,11 +34,11 @@ func PhaseOf(s *cluster.Service) Phase {
 	switch {
 	case hasState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused):
 		return Paused
-	case hasState(s, swarm.UpdateStateRollbackStarted), s.Held != nil && s.Held.Abandoned:
+	case hasState(s, swarm.UpdateStateRollbackStarted), s.HookWait != nil && s.HookWait.Abandoned:
 		return GoingBack
-	case s.Held != nil && s.Held.Gated && s.Held.HasPassed():
+	case s.HookWait != nil && s.HookWait.Gated && s.HookWait.HasPassed():
 		return Gated
-	case s.Held != nil:
+	case s.HookWait != nil:
 		return WaitsForHooks
 	case s.AwaitsPromotion():
 		return Canary
@@ -53,7 +54,8 @@ func IsRollback(s *cluster.Service) bool {
 		swarm.UpdateStateRollbackStarted, swarm.UpdateStateRollbackPaused, swarm.UpdateStateRollbackCompleted)
 }
 
-// IsUnfinished reports whether the service's update or rollback is held, about to begin, under way or paused.
+// IsUnfinished reports whether the service's update or rollback is waiting for hooks, about to begin, under way or
+// paused.
 func IsUnfinished(snap *store.Snapshot, s *cluster.Service) bool {
 	switch {
 	case s.KeepsPrevious():
@@ -72,10 +74,10 @@ func IsUnfinished(snap *store.Snapshot, s *cluster.Service) bool {
 	return false
 }
 
-// AsIfReleased returns a copy of a service without its hold and its canaries, for a forecast of its update.
+// AsIfReleased returns a copy of a service that waits for neither hooks nor canaries, for a forecast of its update.
 func AsIfReleased(s *cluster.Service) *cluster.Service {
 	released := cluster.ShallowCopy(s)
-	released.Held, released.Canary = nil, nil
+	released.HookWait, released.Canary = nil, nil
 	return released
 }
 

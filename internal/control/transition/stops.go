@@ -20,11 +20,11 @@ func noteStop(snap *store.Snapshot, s, old *cluster.Service, r Request) {
 	}
 }
 
-// retirePrevious makes a service that was stopped during its hold [cluster.Service.StartsAfterHold], like one that was
-// stopped before. Otherwise its old code would start beside the migration. After a failed hook nothing is about to
-// run, so a start brings back what has served until the stop.
+// retirePrevious makes a service that was stopped during its wait for hooks [cluster.Service.StartsAfterHooks], like
+// one that was stopped before. Otherwise its old code would start beside the migration. After a failed hook nothing is
+// about to run, so a start brings back what has served until the stop.
 func retirePrevious(s, old *cluster.Service) {
-	if s.Held == nil || s.Held.Failed || s.StartsAfterHold() || !cluster.IsStopped(&old.Spec) {
+	if s.HookWait == nil || s.HookWait.Failed || s.StartsAfterHooks() || !cluster.IsStopped(&old.Spec) {
 		return
 	}
 
@@ -37,7 +37,7 @@ func retirePrevious(s, old *cluster.Service) {
 // spec. A rollout knows the right spec, and takes the service back if its compatibility mode lets it.
 func keepsUnstartedSpec(snap *store.Snapshot, s *cluster.Service) bool {
 	stack := snap.StackOf(s)
-	if stack == nil || !s.StartsAfterHold() || s.HasCheckedImage() {
+	if stack == nil || !s.StartsAfterHooks() || s.HasCheckedImage() {
 		return false
 	}
 	return !stack.IsRollingOut() || cluster.IsComposeMode(s.Spec.Labels)
@@ -45,7 +45,7 @@ func keepsUnstartedSpec(snap *store.Snapshot, s *cluster.Service) bool {
 
 // returnsToUnstartedSpec reports whether an undo gives a service a program that it got while it was stopped.
 func returnsToUnstartedSpec(s, old *cluster.Service) bool {
-	if !old.StartsAfterHold() || old.PreviousSpec == nil || !cluster.IsStopped(&s.Spec) {
+	if !old.StartsAfterHooks() || old.PreviousSpec == nil || !cluster.IsStopped(&s.Spec) {
 		return false
 	}
 	return cluster.CompareProgram(&old.PreviousSpec.TaskTemplate, &s.Spec.TaskTemplate) != cluster.SameProgram

@@ -62,7 +62,7 @@ func TestUpdatePassesItsPhasesAndLeavesTheOldRecordAlone(t *testing.T) {
 		}, transition.WaitsForHooks},
 		{func(s, _ *cluster.Service) { transition.SetGate(s, true) }, transition.WaitsForHooks},
 		{func(s, _ *cluster.Service) {
-			transition.StartHook(s, cluster.NewStepTask(s, 1, "hook", now), now)
+			transition.StartHook(s, cluster.NewHookTask(s, 1, "hook", now), now)
 		}, transition.WaitsForHooks},
 		{func(s, _ *cluster.Service) { transition.PassHook(s, now) }, transition.Gated},
 		{func(s, _ *cluster.Service) { transition.Release(s, now) }, transition.Canary},

@@ -18,8 +18,8 @@ type Request struct {
 	Culprit string
 	// Continues marks a later move of a rollout's change. To Docker's clients, all its moves are one update.
 	Continues bool
-	// IsOperation marks a stop, a start, a restart or the console's scaling, which does not use up the service's way
-	// back.
+	// IsOperation marks a stop, a start, a restart or the console's scaling, which does not replace the target of
+	// `service rollback`.
 	IsOperation bool
 	// ChangesSpec and ChangesEndpoint say what differs from the old spec once Docker's defaults are filled in.
 	ChangesSpec, ChangesEndpoint bool
@@ -28,9 +28,9 @@ type Request struct {
 
 // Create gives a new service its update state. Of the request, only Back and Now count.
 func Create(snap *store.Snapshot, s *cluster.Service, r Request) {
-	s.Held, s.UpdateStatus = nil, nil // an earlier attempt at the transaction may have set them
+	s.HookWait, s.UpdateStatus = nil, nil // an earlier attempt at the transaction may have set them
 	if !r.Back.GoesBack() {
-		updateHold(snap, s, nil, r.Now)
+		updateHookWait(snap, s, nil, r.Now)
 	}
 }
 
@@ -46,13 +46,13 @@ func Update(snap *store.Snapshot, s, old *cluster.Service, r Request) {
 	if r.Back.GoesBack() {
 		returnByRequest(s, old, r)
 	} else {
-		updateHold(snap, s, old, r.Now)
+		updateHookWait(snap, s, old, r.Now)
 		updateCanaries(snap, s, old, r.Now)
 		retirePrevious(s, old)
 	}
 	noteStop(snap, s, old, r)
 
-	// During a hold or a canary phase, the PreviousSpec is what the replicas run, and is kept by the rules of those.
+	// While hooks or canaries run, the PreviousSpec is what the replicas run, and is kept by the rules of those.
 	if r.IsOperation && !old.KeepsPrevious() && !s.KeepsPrevious() {
 		keepRollbackTarget(snap, s, old)
 	}
@@ -97,7 +97,7 @@ func firstStatus(old *cluster.Service, r Request) *swarm.UpdateStatus {
 // Rotate is [Update] for a new version of a secret or config, which s has in both its specs. That starts no canaries,
 // but those that run start again. It resumes no update, except an earlier rotation of the same.
 func Rotate(snap *store.Snapshot, s, old *cluster.Service) {
-	if s.OnTrial() {
+	if s.InCanaryPhase() {
 		s.Canary = &cluster.Canary{}
 	}
 	if s.KeepsPrevious() {

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/stackmask"
+	"shoal.dev/shoal/internal/control/stack/redact"
 	"shoal.dev/shoal/internal/engine"
 )
 
@@ -125,7 +125,7 @@ func (v View) EdgeRoute(snap *store.Snapshot, stack string, r cluster.EdgeRoute)
 		shown.Problems = r.Problems
 		shown.CertificateProblem = r.CertificateProblem
 	} else if r.Path != "/" {
-		shown.Path = stackmask.ForStack(snap, stack).Hide(r.Path) // such as a webhook's /hook/${KEY}
+		shown.Path = redact.ForStack(snap, stack).Hide(r.Path) // such as a webhook's /hook/${KEY}
 	}
 	return shown
 }

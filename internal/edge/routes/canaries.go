@@ -13,7 +13,7 @@ import (
 // Requests are counted by version, so each backend with the version on trial is marked. That includes a replica which
 // an earlier, unfinished update has left with it.
 func markCanaries(c *httproute.Config, svc *cluster.Service) {
-	if !svc.OnTrial() {
+	if !svc.InCanaryPhase() {
 		return
 	}
 

@@ -23,7 +23,7 @@ func (t Table) withLockedRoutes(snap *store.Snapshot) Table {
 
 	x, above := NewIndex(t), map[*Entry]Table{}
 	for lock := range x.listStoredLocks(snap) {
-		for _, w := range x.ListBlockedWays(lock) {
+		for _, w := range x.ListBlockedBypasses(lock) {
 			above[w.Route] = append(above[w.Route], x.newLockedEntry(snap, lock, w, len(above[w.Route])))
 		}
 	}
@@ -63,14 +63,14 @@ func (x *Index) listStoredLocks(snap *store.Snapshot) iter.Seq[cluster.Lock] {
 	}
 }
 
-// ListBlockedWays returns the routes that would serve a lock's address without its class, and are no exceptions.
-func (x *Index) ListBlockedWays(lock cluster.Lock) []Way {
-	return slices.DeleteFunc(x.ListWays(lock.Host, lock.Rule, HasClass(lock.Class)), func(w Way) bool {
-		return slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool { return w.IsWithin(e.Way) })
+// ListBlockedBypasses returns the routes that would serve a lock's address without its class, and are no exceptions.
+func (x *Index) ListBlockedBypasses(lock cluster.Lock) []Bypass {
+	return slices.DeleteFunc(x.ListBypasses(lock.Host, lock.Rule, HasClass(lock.Class)), func(w Bypass) bool {
+		return slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool { return w.IsWithin(e.Bypass) })
 	})
 }
 
-func (x *Index) newLockedEntry(snap *store.Snapshot, lock cluster.Lock, w Way, number int) *Entry {
+func (x *Index) newLockedEntry(snap *store.Snapshot, lock cluster.Lock, w Bypass, number int) *Entry {
 	open := w.Route
 	rule := fmt.Sprintf("(%s) && (%s)", lock.Rule, open.Route.Rule)
 	if lock.Host != "" {
@@ -142,9 +142,10 @@ func (x *Index) convertClosedRoute(removed *Entry, widerService string) (locks [
 			lock.Class = cluster.LockNetwork
 		}
 
-		for _, w := range x.ListBlockedWays(lock) {
+		for _, w := range x.ListBlockedBypasses(lock) {
 			if w.Route.Service != widerService || w.Route.Route.Rule == lock.Rule {
-				lock.Exceptions = append(lock.Exceptions, cluster.LockException{Way: w.Key(), Service: w.Route.Service})
+				lock.Exceptions = append(lock.Exceptions,
+					cluster.LockException{Bypass: w.Key(), Service: w.Route.Service})
 			}
 		}
 		locks = append(locks, lock)

@@ -111,7 +111,7 @@ func (w *World) findLostData(s *service) *cluster.Volume {
 func (w *World) findUpdate(s *service) (at time.Time, former *swarm.ServiceSpec) {
 	u := cmp.Or(s.UpdateStatus, &swarm.UpdateStatus{})
 	switch {
-	case s.Held != nil, u.State == swarm.UpdateStateRollbackStarted, u.State == swarm.UpdateStateRollbackPaused,
+	case s.HookWait != nil, u.State == swarm.UpdateStateRollbackStarted, u.State == swarm.UpdateStateRollbackPaused,
 		u.State == swarm.UpdateStateRollbackCompleted:
 		return at, nil
 	case u.StartedAt != nil && s.PreviousSpec != nil && !cluster.SameTemplate(s.SpecBeforeUpdate(), &s.Spec):

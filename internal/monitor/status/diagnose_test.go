@@ -85,7 +85,7 @@ func (s site) expectState(want status.State) {
 }
 
 func deploySafely(web *cluster.Service) {
-	web.Spec.Labels[cluster.LabelReading] = "compose"
+	web.Spec.Labels[cluster.LabelCompatMode] = "compose"
 }
 
 func listensOn(address string) func(*cluster.Task) {

@@ -133,7 +133,7 @@ func describeWait(s *cluster.Service) string {
 	if unmet := s.UnmetDependencies(); len(unmet) > 0 {
 		return "it waits for " + unmet[0].String()
 	}
-	if s.StartsAfterHold() && s.UpdateStatus != nil {
+	if s.StartsAfterHooks() && s.UpdateStatus != nil {
 		return s.UpdateStatus.Message
 	}
 	return ""
@@ -142,9 +142,9 @@ func describeWait(s *cluster.Service) string {
 // hasWaitedTooLong reports whether a service is stuck in what [describeWait] names.
 func hasWaitedTooLong(s *cluster.Service, in intent.Intent, now time.Time, p Patience) bool {
 	switch {
-	case s.Held != nil && s.Held.Failed:
+	case s.HookWait != nil && s.HookWait.Failed:
 		return true
-	case s.Held != nil && s.Held.Task != "" && in.Reason == intent.WaitingForHooks: // a migration may take long
+	case s.HookWait != nil && s.HookWait.Task != "" && in.Reason == intent.WaitingForHooks: // a migration may take long
 		return in.Trouble != ""
 	}
 	return now.Sub(s.UpdatedAt) > p.Start

@@ -46,7 +46,7 @@ func (d *diagnosis) checkSlot(slot Slot) {
 		if failures.Count >= ForPeople.Exits || (isYoung && failures.Count > 0) {
 			d.addForTask(failures.Last, d.explainTask(failures.Last))
 		}
-	case newest.IsCanary() && !d.service.OnTrial(): // its canary phase is over
+	case newest.IsCanary() && !d.service.InCanaryPhase(): // its canary phase is over
 	case slot.isExcused(d.snap, d.service, d.now):
 	case hasOwnCause(newest) && !d.starts.hasEarlyFinding(newest):
 		d.addForTask(newest, *newest.Finding)
@@ -74,7 +74,7 @@ func (d *diagnosis) checkRolledBackTasks(slots []Slot) {
 
 	// An update whose migration failed has made no replica, so the replicas before it belong to earlier updates.
 	for hook := range d.snap.SideTasks(d.service.ID) {
-		if hook.IsStep() {
+		if hook.IsHook() {
 			others = slices.DeleteFunc(others, func(t *cluster.Task) bool { return t.SpecVersion < hook.SpecVersion })
 		}
 	}

@@ -140,7 +140,7 @@ func (a *assessor) judgeServing(requests usage.ByVersion) {
 		a.setPaused()
 	case isShort:
 		v.Health, v.State = shoalapi.HealthPending, a.describeChange()
-	case a.service.OnTrial(), IsUpdating(api):
+	case a.service.InCanaryPhase(), IsUpdating(api):
 		v.State = a.describeChange()
 	case WasRolledBack(a.service, a.now):
 		a.setProblem(shoalapi.HealthDegraded, shoalapi.StateRolledBack, RuleUpdateFailed, RolledBack)
@@ -174,7 +174,7 @@ func (a *assessor) judgeAddresses() {
 // describeChange returns the word for a service on its way.
 func (a *assessor) describeChange() string {
 	switch {
-	case a.service.OnTrial():
+	case a.service.InCanaryPhase():
 		return shoalapi.StateCanary
 	case a.Intent.Reason == intent.WaitingForHooks && a.Running == 0:
 		return a.Intent.Effects().Word

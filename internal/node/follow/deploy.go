@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/wait"
 )
@@ -97,7 +97,7 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 		}
 
 		isFinal := tried.State.Ended() && !hasGainedVariables(snap, record)
-		awaitsCanaries := tried.State == cluster.FollowOnTrial && hasTrial(snap, record.ID)
+		awaitsCanaries := tried.State == cluster.FollowInCanaryPhase && hasTrial(snap, record.ID)
 		return s.head == tried.Commit.ID && (isFinal || awaitsCanaries)
 	})
 	slices.SortStableFunc(waiting, func(a, b *cluster.Follow) int {
@@ -141,7 +141,7 @@ func (f *Follower) startDeploys(ctx context.Context, snap *store.Snapshot, activ
 // hasTrial reports whether canaries of the stack await their promotion.
 func hasTrial(snap *store.Snapshot, stack string) bool {
 	for s := range store.List[*cluster.Service](snap) {
-		if s.OnTrial() && s.Spec.Labels[cluster.LabelStack] == stack {
+		if s.InCanaryPhase() && s.Spec.Labels[cluster.LabelStack] == stack {
 			return true
 		}
 	}
@@ -206,7 +206,7 @@ func (d *deploy) run(ctx context.Context, remote shoalapi.GitRemote) {
 	snap := d.follower.cfg.Store.Snapshot()
 	if hasWaited && hasTrial(snap, d.record.ID) || d.result == nil && d.isNotLive(snap) {
 		d.write(ctx, func(s *cluster.FollowStatus) { s.Starts = 0 })
-		d.writeResult(ctx, d.resultNow(cluster.FollowOnTrial))
+		d.writeResult(ctx, d.resultNow(cluster.FollowInCanaryPhase))
 		return
 	}
 

@@ -327,7 +327,7 @@ func TestACommitOnTrialHasNoChildAndNoResult(t *testing.T) {
 
 			w.follow("shop", commit)
 			w.pass(2 * deployTimeout)
-			w.want(commit, cluster.FollowOnTrial, "", 1)
+			w.want(commit, cluster.FollowInCanaryPhase, "", 1)
 			w.wantCount("fetches", 1)
 
 			web, _ = store.Get[*cluster.Service](w.store.Snapshot(), "web")

@@ -177,7 +177,7 @@ func (l *Logs) copyMissing(ctx context.Context, files []fs.DirEntry, retries map
 	maps.DeleteFunc(retries, func(id string, _ backoff) bool { return missing[id] == "" })
 
 	for id, state := range missing {
-		if !state.Ended() && state != cluster.FollowOnTrial {
+		if !state.Ended() && state != cluster.FollowInCanaryPhase {
 			continue
 		}
 

@@ -145,7 +145,7 @@ func (f *Follower) noteHead(ctx context.Context, record *cluster.Follow, head sh
 		case head.Error != "":
 			s.Unreachable = cluster.AlertText(head.Error)
 			s.UnreachableSince = cmp.Or(s.UnreachableSince, f.cfg.Store.Now())
-		case !isPending, s.Tried.State == cluster.FollowRollingOut, s.Tried.State == cluster.FollowOnTrial:
+		case !isPending, s.Tried.State == cluster.FollowRollingOut, s.Tried.State == cluster.FollowInCanaryPhase:
 			// Otherwise the fetch has to work too.
 			s.Unreachable, s.UnreachableSince = "", time.Time{}
 		}

@@ -211,7 +211,7 @@ func TestTheTargetOfAMoveGetsTheImageInForce(t *testing.T) {
 	r.want("the target", true, "b", sourcesRequest{Ref: swarmApp})
 
 	change(r, "db", func(s *cluster.Service) {
-		s.Held, s.PreviousSpec = &cluster.Hold{Failed: true}, new(s.Spec)
+		s.HookWait, s.PreviousSpec = &cluster.HookWait{Failed: true}, new(s.Spec)
 		s.Spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "db:2"}
 	})
 	r.want("the target, while the service is held", true, "b", sourcesRequest{Ref: swarmApp})

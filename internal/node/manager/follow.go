@@ -8,7 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/child"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/node/follow"
 	"shoal.dev/shoal/internal/node/follow/commitstatus"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -44,7 +44,7 @@ func (m *Manager) newFollower() *follow.Follower {
 		Store:        m.store,
 		API:          m.cfg.Gate,
 		RunChild:     runChild,
-		SyncBranches: stacks.New(m.cfg.Control).SyncBranches,
+		SyncBranches: stack.New(m.cfg.Control).SyncBranches,
 		PostStatus:   commitstatus.Post,
 		NodeID:       m.cfg.NodeID,
 		Logs:         m.followLogs,

@@ -44,7 +44,7 @@ import (
 	"shoal.dev/shoal/internal/control/logincheck"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/secretdriver"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/edge/cloud"
 	"shoal.dev/shoal/internal/edge/floating"
 	"shoal.dev/shoal/internal/edge/site"
@@ -133,7 +133,7 @@ type Config struct {
 	// ListVolumes is as in [control.Manager].
 	ListVolumes func(ctx context.Context, nodeID string) ([]volume.Volume, error)
 	// Engines reaches the container engine of any node.
-	Engines stacks.Engines
+	Engines stack.Engines
 	// Floating holds the swarm's floating addresses. It may be nil.
 	Floating floating.Host
 	// InspectDisk returns the state of the node's disk. It may be nil.

@@ -13,7 +13,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/address"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/reconcile/liveness"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/edge/acme"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -68,7 +68,7 @@ type leaderJob func(ctx context.Context)
 // leaderJobs lists all that runs on the leader alone. A new job belongs in the first list, which waits for the end of a
 // restore and never runs in a drill.
 func (m *Manager) leaderJobs() []leaderJob {
-	deploys := stacks.New(m.cfg.Control)
+	deploys := stack.New(m.cfg.Control)
 	tagChecker := &tagcheck.Checker{
 		Store:   m.store,
 		Tags:    m.cfg.Control,

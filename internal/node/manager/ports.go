@@ -18,7 +18,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/exposure"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/node/rpc"

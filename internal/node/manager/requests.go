@@ -293,7 +293,7 @@ func (rm *requestMeter) recordHistory(
 	services := routedServices(snap)
 	for _, s := range services {
 		rm.routed[s.ID] = ""
-		if s.OnTrial() {
+		if s.InCanaryPhase() {
 			rm.routed[s.ID] = cluster.TemplateVersion(&s.Spec.TaskTemplate)
 		}
 	}

@@ -14,7 +14,7 @@ func TestAHeldServiceNeedsTheVolumesOfBothTemplates(t *testing.T) {
 	w.update("db", mountVolumes("data", "old"))
 	previous := plantest.Get[*cluster.Service](w.Swarm, "db").Spec
 	w.update("db", mountVolumes("data", "new"))
-	w.update("db", func(s *cluster.Service) { s.Held, s.PreviousSpec = &cluster.Hold{Failed: true}, &previous })
+	w.update("db", func(s *cluster.Service) { s.HookWait, s.PreviousSpec = &cluster.HookWait{Failed: true}, &previous })
 
 	names := []string{"data", "old", "new"}
 	for _, name := range names {

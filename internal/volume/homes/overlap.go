@@ -52,9 +52,9 @@ func adoptedNames(t, other *cluster.Task) (names []string) {
 	return names
 }
 
-// ContestsStep reports whether a replica and a step must not run at once: they are or may get on one node, and are
+// ContestsHook reports whether a replica and a step must not run at once: they are or may get on one node, and are
 // [Contested] there.
-func ContestsStep(snap *store.Snapshot, svc *cluster.Service, replica, step *cluster.Task) bool {
+func ContestsHook(snap *store.Snapshot, svc *cluster.Service, replica, step *cluster.Task) bool {
 	mayMeet := replica.NodeID == step.NodeID || replica.NodeID == "" || step.NodeID == ""
 	return mayMeet && !replica.IsSide() && len(Contested(snap, svc, replica, step)) > 0
 }

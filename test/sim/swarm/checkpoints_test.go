@@ -46,7 +46,7 @@ func (r *cafeRun) submission(version int) (s shoalapi.Submission) {
 	add := func(name string, volumes ...string) {
 		spec := serviceSpec("cafe_"+name, "", 1)
 		spec.EndpointSpec = nil
-		spec.Labels = map[string]string{cluster.LabelStack: "cafe", cluster.LabelReading: "compose"}
+		spec.Labels = map[string]string{cluster.LabelStack: "cafe", cluster.LabelCompatMode: "compose"}
 
 		c := spec.TaskTemplate.ContainerSpec
 		c.Image = fmt.Sprintf("hello:1@sha256:%064d", version)

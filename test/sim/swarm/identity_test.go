@@ -38,7 +38,7 @@ func newReplica(t *testing.T, w *world, spec swarm.ServiceSpec) replica {
 }
 
 func useComposeMode(spec *swarm.ServiceSpec) {
-	spec.Labels[cluster.LabelReading] = "compose"
+	spec.Labels[cluster.LabelCompatMode] = "compose"
 }
 
 func (r replica) service() (s swarm.Service) {

@@ -273,7 +273,7 @@ func (t *team) accept(kinds map[privilege.Kind]bool) {
 		change = []string{"deploy", "-p", stackName, "-f", t.edit()}
 	}
 
-	change = slices.Concat(change, []string{"--detach", "--allow", strings.Join(shoalapi.LossKinds, ",")})
+	change = slices.Concat(change, []string{"--detach", "--allow", strings.Join(shoalapi.DestructiveKinds, ",")})
 	err := t.try(asAdmin, change...)
 	if t.input.isNeverTaken {
 		t.check(err)

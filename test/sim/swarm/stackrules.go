@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"shoal.dev/shoal/internal/control/exposure"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"

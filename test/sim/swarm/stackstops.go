@@ -55,7 +55,7 @@ func (u *stackUser) checkStartedReplicas(v verdict) {
 // noteStoppedServices notes whose next task must have the current template. After a failed hook, that is not due.
 func (o *stackOracle) noteStoppedServices() {
 	for _, s := range o.world.snapshot().StackServices(stackName) {
-		hasFailedHook := s.Held != nil && s.Held.Failed
+		hasFailedHook := s.HookWait != nil && s.HookWait.Failed
 		if s.Spec.Mode.Replicated != nil && s.Replicas() == 0 && !hasFailedHook {
 			o.stopped.Store(s.ID, true)
 		}

@@ -52,7 +52,7 @@ func confirmLosses(ctx context.Context, out *output.Printer, c consent, findings
 }
 
 func listLosses(findings []shoalapi.PlanFinding) []shoalapi.PlanFinding {
-	return slices.DeleteFunc(slices.Clone(findings), func(f shoalapi.PlanFinding) bool { return !f.IsLoss() })
+	return slices.DeleteFunc(slices.Clone(findings), func(f shoalapi.PlanFinding) bool { return !f.IsDestructive() })
 }
 
 // dryPlan is the answer of a copy of the swarm to a request.

@@ -12,7 +12,7 @@ import (
 func TestFindHidingVolume(t *testing.T) {
 	web := func(mounts ...mount.Mount) *swarm.ServiceSpec {
 		spec := &swarm.ServiceSpec{}
-		spec.Name, spec.Labels = "s_web", map[string]string{cluster.LabelStack: "s", cluster.LabelReading: "compose"}
+		spec.Name, spec.Labels = "s_web", map[string]string{cluster.LabelStack: "s", cluster.LabelCompatMode: "compose"}
 		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Mounts: mounts}
 		return spec
 	}

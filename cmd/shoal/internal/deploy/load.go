@@ -258,9 +258,9 @@ func applyOptions(opts Options, stack *compose.Stack) error {
 	}
 
 	for _, spec := range stack.Services {
-		delete(spec.Labels, cluster.LabelReading)
+		delete(spec.Labels, cluster.LabelCompatMode)
 		if stack.IsComposeMode() {
-			spec.Labels[cluster.LabelReading] = string(compose.ModeCompose)
+			spec.Labels[cluster.LabelCompatMode] = string(compose.ModeCompose)
 		}
 	}
 	return nil

@@ -246,7 +246,7 @@ func enterProject(job *shoalapi.GitDeploy, gitURL string) (opts deploy.Options, 
 	opts = deploy.Defaults(deploy.FromGit)
 	opts.Origin = deploy.NewOrigin(gitURL, dir)
 	opts.Stack, opts.InsistsOnBuild = job.Stack, job.Build
-	isOfGit := func(guard string) bool { return slices.Contains(shoalapi.GitGuards, guard) }
+	isOfGit := func(guard string) bool { return slices.Contains(shoalapi.GitSafetyChecks, guard) }
 	opts.Allow = slices.DeleteFunc(slices.Clone(job.Allow), isOfGit)
 	if job.Preview != nil {
 		opts.Stack, opts.Preview = job.Preview.Parent, *job.Preview

@@ -214,14 +214,14 @@ func waitAsDocker(ctx context.Context, dockerCLI command.Cli, submitted deploy.S
 }
 
 func addAllowFlag(flags *pflag.FlagSet, more ...string) {
-	kinds := strings.Join(slices.Concat(shoalapi.LossKinds, more), ", ")
+	kinds := strings.Join(slices.Concat(shoalapi.DestructiveKinds, more), ", ")
 	flags.StringSlice("allow", nil, "Pass the safety check for a `kind` of change: "+kinds)
 	flags.StringArray("unlock", nil, "Let this locked `address` be served without its check")
 }
 
 // readAllowFlag returns the kinds that --allow names, and the values for which --unlock stands.
 func readAllowFlag(flags *pflag.FlagSet, more ...string) ([]string, error) {
-	known := slices.Concat(shoalapi.LossKinds, more)
+	known := slices.Concat(shoalapi.DestructiveKinds, more)
 	names, _ := flags.GetStringSlice("allow")
 	for _, name := range names {
 		if !slices.Contains(known, name) && !shoalapi.IsAcceptance(name) {

@@ -50,7 +50,7 @@ option, repeat the command with all its options.`,
 			}
 
 			var err error
-			spec.Allow, err = readAllowFlag(cmd.Flags(), shoalapi.GitGuards...)
+			spec.Allow, err = readAllowFlag(cmd.Flags(), shoalapi.GitSafetyChecks...)
 			if err != nil {
 				return err
 			}
@@ -108,7 +108,7 @@ func addFollowFlags(flags *pflag.FlagSet, spec *cluster.FollowSpec) {
 	flags.StringVar(&spec.ReportSecret, "report-secret", "", "Secret with the API token for commit statuses")
 	flags.StringVar(&spec.ReportURL, "report-url", "", "Web address of the Git host, if it has another port or a path")
 	flags.BoolVar(&spec.Build, "build", false, "Also build the services that have run a named image so far")
-	addAllowFlag(flags, shoalapi.GitGuards...)
+	addAllowFlag(flags, shoalapi.GitSafetyChecks...)
 	flags.StringVar(&spec.Previews, "previews", "", "Give each branch that matches this `pattern` a preview")
 	flags.BoolVar(&spec.WithData, "with-data", false, "Begin each preview with a scrubbed copy of the stack's volumes")
 	flags.BoolVar(&spec.Unfenced, "unfenced", false, "Deploy as an admin, which makes everyone who can push root")
@@ -227,7 +227,7 @@ func (w *followWatch) look(ctx context.Context, stack string) (done bool, err er
 
 	w.printOutput(f.Output)
 	state := f.Status.Tried.State
-	return f.Stopped != "" || isOutOfReach(f) || state.Ended() || state == cluster.FollowOnTrial, nil
+	return f.Stopped != "" || isOutOfReach(f) || state.Ended() || state == cluster.FollowInCanaryPhase, nil
 }
 
 // isOutOfReach reports whether the leader has failed to fetch a commit. A later look that fails ends no deploy.

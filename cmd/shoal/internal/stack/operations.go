@@ -20,7 +20,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/check"
+	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 

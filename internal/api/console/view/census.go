@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -52,7 +52,7 @@ func (s *Swarm) counted() *census {
 			s.census.nodes[n.ID] = s.newNodeRow(n)
 		}
 
-		signals := stacks.GatherSignals(s.Records, s.Requests, s.Now)
+		signals := stack.GatherSignals(s.Records, s.Requests, s.Now)
 		for svc := range store.List[*cluster.Service](s.Records) {
 			s.census.services[svc.ID] = s.summarize(svc, signals)
 		}

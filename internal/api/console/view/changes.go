@@ -93,7 +93,7 @@ func describeEffect(c shoalapi.DryRunChange, before, after *store.Snapshot) stri
 	if len(parts) == 0 && c.Action == "update" {
 		return "no task restarts"
 	}
-	if svc, ok := store.Get[*cluster.Service](after, c.ID); ok && svc.Held != nil && !svc.Held.Abandoned {
+	if svc, ok := store.Get[*cluster.Service](after, c.ID); ok && svc.HookWait != nil && !svc.HookWait.Abandoned {
 		parts = append(parts, "after its pre-start hooks and dependencies")
 	}
 	return strings.Join(parts, ", ")
@@ -104,7 +104,7 @@ func describeCanaries(c shoalapi.DryRunChange, before, after *store.Snapshot) st
 	old, existed := store.Get[*cluster.Service](before, c.ID)
 	switch svc, exists := store.Get[*cluster.Service](after, c.ID); {
 	case !existed || !exists:
-	case old.OnTrial() && svc.Canary == nil:
+	case old.InCanaryPhase() && svc.Canary == nil:
 		return "the canaries are removed"
 	case svc.AwaitsPromotion() && c.Tasks.Replaced > 0:
 		return "once canaries of the new version are promoted"

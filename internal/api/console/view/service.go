@@ -16,7 +16,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/rollout"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -52,7 +52,7 @@ func (r Reader) Service(ref string) (*wire.Service, error) {
 }
 
 func describeTrial(svc *cluster.Service) *wire.Trial {
-	if !svc.OnTrial() {
+	if !svc.InCanaryPhase() {
 		return nil
 	}
 
@@ -77,10 +77,10 @@ func serviceActions(svc *cluster.Service) []string {
 	if svc.Spec.Mode.Replicated != nil {
 		actions = append(actions, "scale")
 	}
-	if svc.PreviousSpec != nil || svc.Held != nil {
+	if svc.PreviousSpec != nil || svc.HookWait != nil {
 		actions = append(actions, "rollback")
 	}
-	if svc.OnTrial() {
+	if svc.InCanaryPhase() {
 		actions = append(actions, "promote")
 	}
 	return append(actions, "restart")

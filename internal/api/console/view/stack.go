@@ -13,9 +13,9 @@ import (
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/operation"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/stacks"
+	"shoal.dev/shoal/internal/control/stack"
+	"shoal.dev/shoal/internal/control/stack/operation"
 )
 
 // Stack returns a stack's objects and revisions.
@@ -66,8 +66,8 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 // addRollout adds what the API says of the stack's revisions, and which of them its services run.
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
-	measured := stacks.Measured{Reports: r.Reports, Requests: r.Requests}
-	stack := stacks.InspectStack(ctx, r.Records, measured, out.Name, r.Now, false)
+	measured := stack.Measured{Reports: r.Reports, Requests: r.Requests}
+	stack := stack.InspectStack(ctx, r.Records, measured, out.Name, r.Now, false)
 	out.IsProtected, out.Timeline = stack.IsProtected, stack.Timeline
 	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
 	out.Maintenance = stack.Maintenance
@@ -99,7 +99,7 @@ func (r Reader) addOperations(out *wire.Stack) {
 	for _, op := range operation.ListCurrent(r.Records, out.Name) {
 		row := wire.Operation{Action: op.Action, CreatedAt: op.CreatedAt, HasFailed: !op.IsRunning()}
 		if row.HasFailed && r.Person.May(roles.Operate, out.Name) {
-			row.Failure = operation.DescribeTrouble(op)
+			row.Failure = operation.DescribeFailure(op)
 		}
 		out.Operations = append(out.Operations, row)
 	}

@@ -300,7 +300,7 @@ func (v inventory) stack() wire.Stack {
 	stack.Behind, stack.Changed = map[string]int{api: latest.Number - 1}, []string{web}
 	stack.Stages = []shoalapi.Stage{
 		{Name: cluster.StageDependencies, Services: []string{v.service(2).Name}, State: "done"},
-		{Name: cluster.StageSteps, Services: []string{api}, State: "failed"},
+		{Name: cluster.StageHooks, Services: []string{api}, State: "failed"},
 		{Name: cluster.StageServices, Services: []string{api, web}, State: "stopped"},
 	}
 	return stack

@@ -9,7 +9,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/stackmask"
+	"shoal.dev/shoal/internal/control/stack/redact"
 	"shoal.dev/shoal/internal/monitor/alertrules"
 )
 
@@ -94,7 +94,7 @@ func (b *planBuilder) describe(
 	v alertrules.Verdict,
 ) cluster.AlertInfo {
 	if v.Why != "" { // it can quote a hook's command, and goes to chat services
-		v.Why = stackmask.ForStack(b.snap, subject.Stack).Hide(v.Why)
+		v.Why = redact.ForStack(b.snap, subject.Stack).Hide(v.Why)
 	}
 
 	subject.Name, subject.Stack = cluster.AlertText(subject.Name), cluster.AlertText(subject.Stack)

@@ -162,7 +162,7 @@ func listAwaitedDependencies(svc *cluster.Service) []cluster.Dependency {
 	switch {
 	case svc.Spec.Mode.Replicated != nil && svc.Replicas() == 0:
 		return nil
-	case svc.Held != nil && !svc.Held.Failed:
+	case svc.HookWait != nil && !svc.HookWait.Failed:
 		return svc.Dependencies()
 	}
 	return svc.UnmetDependencies()

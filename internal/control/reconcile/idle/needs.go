@@ -75,7 +75,7 @@ func (b *planBuilder) findWork(s stack) sleep.Cause {
 	}
 
 	for _, svc := range b.snap.StackServices(s.name) {
-		isHeld := svc.Held != nil && !svc.Held.Failed && !svc.HoldIsIdle()
+		isHeld := svc.HookWait != nil && !svc.HookWait.Failed && !svc.HookWaitIsIdle()
 		switch {
 		case isHeld, status.IsUpdating(&svc.Service):
 			return sleep.ForChange

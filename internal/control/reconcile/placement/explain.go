@@ -113,14 +113,14 @@ func Explain(snap *store.Snapshot, svc *cluster.Service, now time.Time) cluster.
 		return cmp.Or(cmp.Compare(x.Hostname, y.Hostname), cmp.Compare(x.ID, y.ID))
 	})
 	e.Nodes = append(e.Nodes, refused...)
-	e.Waiting = append(e.Waiting, explainHold(snap, svc)...)
+	e.Waiting = append(e.Waiting, explainHookWait(snap, svc)...)
 	e.Waiting = append(e.Waiting, set.explainWaiting(svc.ID, now)...)
 	return e
 }
 
-// explainHold returns the tasks that keep their earlier template because the service is held, or awaits
+// explainHookWait returns the tasks that keep their earlier template because the service waits for its hooks, or awaits
 // promotion or room.
-func explainHold(snap *store.Snapshot, svc *cluster.Service) []cluster.WaitingTasks {
+func explainHookWait(snap *store.Snapshot, svc *cluster.Service) []cluster.WaitingTasks {
 	if svc.UpdateStatus == nil || !svc.KeepsPrevious() && cluster.RoomWait(svc.UpdateStatus) == "" {
 		return nil
 	}

@@ -322,7 +322,7 @@ func (r *reaper) reapSlot(tasks []*cluster.Task, claim *cluster.Claim) {
 }
 
 // reapSideTasks plans a service's side tasks, with those of one name as one slot's history. The latest stays whatever
-// the limit, since the hold or a client is to read its result.
+// the limit, since the hooks planner or a client is to read its result.
 func (r *reaper) reapSideTasks(serviceID string) {
 	if r.keep == 0 {
 		r.keep = 1

@@ -21,7 +21,7 @@ type planBuilder struct {
 	env  reconcile.Env
 	plan reconcile.Plan
 	// stored is the service's record. svc is the service as it is in force for its replicas: a copy that must not be
-	// stored while it is held or awaits promotion.
+	// stored while it waits for its hooks or awaits promotion.
 	stored, svc *cluster.Service
 	// usesMesh is set if the service's tasks need an address on the routing mesh.
 	usesMesh bool
@@ -34,8 +34,8 @@ type planBuilder struct {
 	forecast *placement.Forecast
 	// startingSlots counts the slots that are down until a new task runs. It is nil until reserveLateHandover needs it.
 	startingSlots *uint64
-	// writingSteps holds the steps with which no replica may share a volume.
-	writingSteps []*cluster.Task
+	// writingHooks holds the hooks with which no replica may share a volume.
+	writingHooks []*cluster.Task
 	// meeting is nil unless the service has companions.
 	meeting *homes.Meeting
 	// lastReady returns the task that has become ready most recently, or nil. It searches once.
@@ -52,7 +52,8 @@ type planBuilder struct {
 	constraints map[string][]cluster.Constraint
 }
 
-// newPlanBuilder returns the builder for a service. hasTemplate is false if it has been held since its creation.
+// newPlanBuilder returns the builder for a service. hasTemplate is false if it has waited for its hooks since its
+// creation.
 func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.Env) (b *planBuilder, hasTemplate bool) {
 	inForce, hasTemplate := svc.InForce()
 	return &planBuilder{
@@ -62,7 +63,7 @@ func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.En
 		svc:          inForce,
 		meeting:      homes.FindMeeting(snap, svc),
 		usesMesh:     snap.NeedsMesh(svc),
-		writingSteps: findWritingSteps(snap, svc),
+		writingHooks: findWritingHooks(snap, svc),
 
 		lastReady:         sync.OnceValue(func() *cluster.Task { return findLastReady(snap, svc, false) }),
 		lastReadyWithSpec: sync.OnceValue(func() *cluster.Task { return findLastReady(snap, inForce, true) }),
@@ -128,7 +129,7 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 	isCompose := cluster.IsComposeMode(t.Labels)
 	if isCompose {
 		t.KeepsData = cluster.WantsSlotVolumes(&svc.Spec) && !mayOverlap(&svc.Spec)
-		t.IsPatient = !isOnProbation(svc)
+		t.IgnoresHealthUntilReady = !isOnProbation(svc)
 	}
 
 	if svc.JobStatus == nil {
@@ -136,7 +137,7 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 			t.AwaitedPorts = b.findAwaitedPorts(svc)
 			t.Expectation = cluster.ExpectPorts(b.findExpectedPorts(svc, t.AwaitedPorts))
 		}
-		t.IsSpared = isCompose && mayBeMigrating(b.snap.StackOf(svc), svc)
+		t.SurvivesReadyTimeout = isCompose && mayBeMigrating(b.snap.StackOf(svc), svc)
 		t.TakesVIP = isCompose && b.takesVIP(svc, t)
 	}
 

@@ -19,13 +19,14 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// trialPollInterval is how often a service on trial is replanned, since its standing changes without any event.
-const trialPollInterval = 5 * time.Second
+// canaryPollInterval is how often a service in its canary phase is replanned, since its standing changes without any
+// event.
+const canaryPollInterval = 5 * time.Second
 
 // CanaryObserver is an optional interface of a [reconcile.Observed]. Without it, only a user promotes canaries.
 type CanaryObserver interface {
-	// CanaryStanding returns the counts and the time of the service's current trial, since it began or this manager
-	// became the leader. It is zero before the first round.
+	// CanaryStanding returns the counts and the time of the service's current canary phase, since it began or this
+	// manager became the leader. It is zero before the first round.
 	CanaryStanding(svc *cluster.Service) verdict.Standing
 }
 
@@ -41,21 +42,22 @@ func splitCanaries(active []*slot) (ordinary, canaries []*slot) {
 	return ordinary, canaries
 }
 
-// reconcileCanaries plans the canaries' slots, and begins or ends their trial. It returns how many slots they lack.
+// reconcileCanaries plans the canaries' slots, and begins or ends their canary phase. It returns how many slots they
+// lack.
 func (b *planBuilder) reconcileCanaries(canaries, ordinary []*slot) (missing int) {
 	switch s := b.stored; {
-	case s.Canary == nil || s.Held != nil:
+	case s.Canary == nil || s.HookWait != nil:
 		b.removeCanaries(canaries, "no update needs the canary")
 	case !s.AwaitsPromotion():
 		b.retirePromoted(canaries, ordinary)
 	case s.Replicas() == 0:
 		b.removeCanaries(canaries, "the service has no replicas")
-		b.setTrial("the trial waits for replicas", cluster.Canary{}, "")
-	case !s.OnTrial():
+		b.setCanaryPhase("the trial waits for replicas", cluster.Canary{}, "")
+	case !s.InCanaryPhase():
 		b.removeCanaries(canaries, "the canary is of an earlier trial")
-		b.beginTrial()
+		b.beginCanaries()
 	default:
-		return b.advanceTrial(canaries)
+		return b.advanceCanaries(canaries)
 	}
 	return 0
 }
@@ -82,14 +84,14 @@ func isRefused(t *cluster.Task) bool {
 	return t.WantsToRun() && t.Status.State == swarm.TaskStatePending && t.Status.Err != ""
 }
 
-func (b *planBuilder) beginTrial() {
+func (b *planBuilder) beginCanaries() {
 	settings := b.canarySettings()
 	trial := cluster.Canary{
 		StartedAt: b.env.Now,
 		Tasks:     settings.Tasks,
 		Share:     settings.ShareAmong(b.stored.Replicas()),
 	}
-	b.setTrial("the trial begins", trial, describeCanaries(trial.Tasks, "is starting", "are starting"))
+	b.setCanaryPhase("the trial begins", trial, describeCanaries(trial.Tasks, "is starting", "are starting"))
 }
 
 // canarySettings returns the settings of a service that awaits promotion, which package control has validated.
@@ -98,8 +100,9 @@ func (b *planBuilder) canarySettings() *cluster.CanarySettings {
 	return cmp.Or(settings, &cluster.CanarySettings{Tasks: 1})
 }
 
-// setTrial writes the trial, with a status that tells the activity. Without one, the service has no status.
-func (b *planBuilder) setTrial(reason string, trial cluster.Canary, activity string) {
+// setCanaryPhase writes the canary phase, with a status that tells the activity. Without one, the service has no
+// status.
+func (b *planBuilder) setCanaryPhase(reason string, trial cluster.Canary, activity string) {
 	s := cluster.ShallowCopy(b.stored)
 	transition.SetCanaries(s, trial, activity, b.env.Now)
 	if trial != *b.stored.Canary || !reflect.DeepEqual(s.UpdateStatus, b.stored.UpdateStatus) {
@@ -107,8 +110,8 @@ func (b *planBuilder) setTrial(reason string, trial cluster.Canary, activity str
 	}
 }
 
-// advanceTrial ends the trial if its outcome is known, and otherwise keeps the canaries running.
-func (b *planBuilder) advanceTrial(canaries []*slot) (missing int) {
+// advanceCanaries ends the canary phase if its outcome is known, and otherwise keeps the canaries running.
+func (b *planBuilder) advanceCanaries(canaries []*slot) (missing int) {
 	trial := b.stored.Canary
 	var standing verdict.Standing
 	if observer, ok := b.env.Observed.(CanaryObserver); ok {
@@ -120,9 +123,10 @@ func (b *planBuilder) advanceTrial(canaries []*slot) (missing int) {
 		canaries = canaries[:trial.Tasks]
 	}
 
-	if reason := b.findTrialFailure(canaries, standing); reason != "" {
+	if reason := b.findCanaryFailure(canaries, standing); reason != "" {
 		s := cluster.ShallowCopy(b.stored)
-		if transition.GoBack(b.snap, s, transition.FailedTrial, cluster.UpdateMessage{Detail: reason}, b.env.Now) {
+		if transition.GoBack(b.snap, s, transition.FailedHookOrCanary, cluster.UpdateMessage{Detail: reason},
+			b.env.Now) {
 			b.addGroup("the canaries have failed: rolling back", store.PutBoth(s))
 		}
 		return 0
@@ -153,13 +157,13 @@ func (b *planBuilder) advanceTrial(canaries []*slot) (missing int) {
 		activity = describeCanaries(len(idle), "waits for a node", "wait for a node")
 	}
 
-	b.setTrial("the trial's status has changed", *trial, activity)
-	b.replanAt(b.env.Now.Add(trialPollInterval))
+	b.setCanaryPhase("the trial's status has changed", *trial, activity)
+	b.replanAt(b.env.Now.Add(canaryPollInterval))
 	return missing
 }
 
-// findTrialFailure returns why the update must be rolled back, or "".
-func (b *planBuilder) findTrialFailure(canaries []*slot, standing verdict.Standing) string {
+// findCanaryFailure returns why the update must be rolled back, or "".
+func (b *planBuilder) findCanaryFailure(canaries []*slot, standing verdict.Standing) string {
 	if standing.Failure != "" {
 		return standing.Failure
 	}
@@ -230,7 +234,7 @@ func (b *planBuilder) restoreCanary(s *slot) {
 	b.replaceTask(s, t, reason)
 }
 
-// newCanary returns a task with the template on trial. It does not add it to the plan.
+// newCanary returns a task with the template in its canary phase. It does not add it to the plan.
 func (b *planBuilder) newCanary(id slotID) *cluster.Task {
 	t := b.newTaskOf(b.stored, id)
 	t.Canary = true

@@ -19,7 +19,7 @@ func newListeningService(t *testing.T, replicas uint64, published []uint32, sock
 	s.Node("n1")
 	s.Service("web", replicas, func(v *cluster.Service) {
 		v.Spec.Labels = map[string]string{
-			cluster.LabelReading: "compose",
+			cluster.LabelCompatMode: "compose",
 		}
 		v.Spec.EndpointSpec = &swarm.EndpointSpec{}
 		for _, port := range published {

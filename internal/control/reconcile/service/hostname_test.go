@@ -26,7 +26,7 @@ func TestWhoGetsALastingHostname(t *testing.T) {
 		s := plantest.New(t)
 		s.Node("n1")
 		s.Service("web", 1, func(v *cluster.Service) {
-			v.Spec.Labels = map[string]string{cluster.LabelReading: "compose"}
+			v.Spec.Labels = map[string]string{cluster.LabelCompatMode: "compose"}
 			tc.change(&v.Spec)
 		})
 		s.Settle(service.Planner{})

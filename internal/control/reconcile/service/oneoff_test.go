@@ -47,7 +47,7 @@ func TestWithoutARestartPolicyOnlyAServerIsRestarted(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.Service("web", given.replicas, func(v *cluster.Service) {
-				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelReading: "compose"}
+				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelCompatMode: "compose"}
 				v.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: "on-failure"}
 				v.Spec.EndpointSpec = given.spec.EndpointSpec
 			})

@@ -12,9 +12,9 @@ import (
 // safelyRouted gives a service a route and the behavior changes of 0.5.
 func safelyRouted(v *cluster.Service) {
 	v.Spec.Labels = map[string]string{
-		cluster.LabelStack:   "shop",
-		cluster.LabelReading: "compose",
-		"shoal.http":         "shop.example.com:80",
+		cluster.LabelStack:      "shop",
+		cluster.LabelCompatMode: "compose",
+		"shoal.http":            "shop.example.com:80",
 	}
 }
 
@@ -47,7 +47,7 @@ func TestDefaultOrder(t *testing.T) {
 		{"stop-first for rollbacks", rollbackStopsFirst, false, true},
 		{"a writable folder", mounting(sharedFolder), true, true},
 		{"no route", withoutLabel("shoal.http"), true, true},
-		{"the mode swarm", withoutLabel(cluster.LabelReading), true, true},
+		{"the mode swarm", withoutLabel(cluster.LabelCompatMode), true, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRollout(t, 1, swarm.UpdateConfig{Parallelism: 1}, safelyRouted, tt.change)

@@ -29,7 +29,7 @@ func TestAnUpdateAwaitsThePortsThatHadAListener(t *testing.T) {
 			s.Node("n1")
 			s.Service("web", 1, func(v *cluster.Service) {
 				v.Spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{TargetPort: 80}, {TargetPort: 22}}}
-				v.Spec.Labels = map[string]string{cluster.LabelReading: tc.mode}
+				v.Spec.Labels = map[string]string{cluster.LabelCompatMode: tc.mode}
 			})
 			s.Settle(service.Planner{})
 			runOnNodes(s, "web", "n1")
@@ -49,8 +49,9 @@ func TestAnUpdateAwaitsThePortsThatHadAListener(t *testing.T) {
 			if len(added) != 1 {
 				t.Fatalf("got %d new tasks, want 1", len(added))
 			}
-			if got := added[0]; !slices.Equal(got.AwaitedPorts, tc.awaited) || got.IsSpared != tc.isSpared {
-				t.Errorf("got ports %v, spared %v; want %v, %v", got.AwaitedPorts, got.IsSpared, tc.awaited, tc.isSpared)
+			if got := added[0]; !slices.Equal(got.AwaitedPorts, tc.awaited) || got.SurvivesReadyTimeout != tc.isSpared {
+				t.Errorf("got ports %v, spared %v; want %v, %v", got.AwaitedPorts, got.SurvivesReadyTimeout, tc.awaited,
+					tc.isSpared)
 			}
 		})
 	}

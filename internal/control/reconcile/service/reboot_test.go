@@ -35,8 +35,8 @@ func TestAfterARebootATaskWaitsForItsDependency(t *testing.T) {
 			s.Service("db", 1)
 			s.Service("app", 1, func(v *cluster.Service) {
 				v.Spec.Labels = map[string]string{
-					cluster.LabelReading: "compose",
-					"shoal.depends-on":   "db:service_healthy",
+					cluster.LabelCompatMode: "compose",
+					"shoal.depends-on":      "db:service_healthy",
 				}
 				v.Met = []string{"db (healthy)"}
 			})

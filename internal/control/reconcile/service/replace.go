@@ -159,7 +159,7 @@ func (b *planBuilder) betterStandIn(t, other *cluster.Task) bool {
 
 // evictionReason returns why the task must leave its node, or "" if it may stay.
 func (b *planBuilder) evictionReason(t *cluster.Task) string {
-	if t.DesiredState != swarm.TaskStateReady && b.yieldsToStep(t) {
+	if t.DesiredState != swarm.TaskStateReady && b.yieldsToHook(t) {
 		return "a step writes to its volume"
 	}
 	if t.NodeID == "" {
@@ -176,7 +176,7 @@ func (b *planBuilder) evictionReason(t *cluster.Task) string {
 		return ""
 	case homes.StopsForMove(b.snap, t):
 		return "its data moves"
-	case t.IsStep(), homes.StaysForCopy(b.snap, b.svc, t): // a migration is better finished than interrupted
+	case t.IsHook(), homes.StaysForCopy(b.snap, b.svc, t): // a migration is better finished than interrupted
 		return ""
 	case b.meeting.Keeps(t):
 		return ""
@@ -375,9 +375,9 @@ func (b *planBuilder) promoteTask(s *slot) {
 	if b.awaitsDependencies(s) {
 		return
 	}
-	if b.yieldsToStep(cur) {
+	if b.yieldsToHook(cur) {
 		if cur.NodeID == "" {
-			b.replanAt(b.env.Now.Add(stepPollInterval))
+			b.replanAt(b.env.Now.Add(hookPollInterval))
 		}
 		return
 	}

@@ -44,7 +44,7 @@ func (b *planBuilder) reconcileReplicated(replicas uint64) {
 	}
 
 	missing := b.allowedNewSlots(replicas - uint64(len(active)))
-	if b.stored.StartsAfterHold() {
+	if b.stored.StartsAfterHooks() {
 		missing = 0 // the template from before the stop must not start beside the migration
 	}
 	if rolling {

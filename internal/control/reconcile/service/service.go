@@ -25,22 +25,23 @@
 //     serving if it is also running and may stay on its node.
 //   - An eviction replaces a task whose node can no longer host it. A relocation replaces a healthy task to even out
 //     the spread across nodes, or to leave a drained node start-first.
-//   - A held service ([cluster.Hold]) has no outdated task and no rollout. Its new tasks get the template in force.
+//   - A service that waits for its hooks ([cluster.HookWait]) has no outdated task and no rollout. Its new tasks get
+//     the template in force.
 //   - A canary is an extra task with a new template, in a slot of its own ([cluster.Canary]). Until the promotion, the
-//     other slots are planned like those of a held service.
-//   - A side task has no slot and is never replaced. Package hold creates those of steps.
+//     other slots are planned like those of a waiting service.
+//   - A side task has no slot and is never replaced. Package hooks creates those of pre-start hooks.
 //   - A run is one execution of a job (Docker's JobIteration).
 //
 // # Reading order
 //
 // [Planner.Plan] creates a planBuilder (builder.go), and branches by service mode into replicated.go, global.go or
 // job.go. Each groups the tasks into slots (slot.go), decides which slots should exist, and calls reconcileSlot
-// (replace.go) on them. update.go paces rollouts, and canary.go the trial before one; writers.go keeps two tasks of a
-// slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node, and
+// (replace.go) on them. update.go paces rollouts, and canary.go the canary phase before one; writers.go keeps two tasks
+// of a slot off one volume; room.go keeps a rollout from stopping a task whose successor would get no node, and
 // handover.go one whose successor is not prepared; moveorder.go stops a proxy before its backend; relocate.go, side.go
-// and takeback.go cover special cases.
-// hostname.go and keptfiles.go say what a new task inherits from the previous one. gap.go lets connections wait while
-// a service has no ready task, and sleep.go stops and starts the replicas of an idle stack.
+// and takeback.go cover special cases. hostname.go and keptfiles.go say what a new task inherits from the previous one.
+// gap.go lets connections wait while a service has no ready task, and sleep.go stops and starts the replicas of an idle
+// stack.
 package service
 
 import (
@@ -183,7 +184,7 @@ func serviceChanged(old, svc *cluster.Service) bool {
 	return old.Version != svc.Version ||
 		!reflect.DeepEqual(old.UpdateStatus, svc.UpdateStatus) ||
 		!reflect.DeepEqual(old.JobStatus, svc.JobStatus) ||
-		!reflect.DeepEqual(old.Held, svc.Held) ||
+		!reflect.DeepEqual(old.HookWait, svc.HookWait) ||
 		!reflect.DeepEqual(old.Canary, svc.Canary) ||
 		old.Gap != svc.Gap ||
 		!reflect.DeepEqual(old.Sleep, svc.Sleep) ||
@@ -202,7 +203,7 @@ func taskChanged(snap *store.Snapshot, old, t *cluster.Task) bool {
 		old.StopPhase() != t.StopPhase() || old.Traffic != t.Traffic || old.IsUnhealthy() != t.IsUnhealthy() ||
 		old.Startup.IsCalled != t.Startup.IsCalled || // see awaitsVerdictOnPort
 		prepared || waitsForVolume(t) ||
-		t.IsStep() && (old.Status.State != t.Status.State || old.NodeID != t.NodeID) ||
+		t.IsHook() && (old.Status.State != t.Status.State || old.NodeID != t.NodeID) ||
 		old.Ended() != t.Ended() ||
 		((old.RunningAt != t.RunningAt || refused) && awaitsRunningTasks(snap, t))
 }

@@ -10,8 +10,8 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// stepPollInterval is how often a task that waits for a step's volumes is replanned until it has a node.
-const stepPollInterval = time.Second
+// hookPollInterval is how often a task that waits for a hook's volumes is replanned until it has a node.
+const hookPollInterval = time.Second
 
 // maxPlacementWait is how long a one-off command may lack a node. Its client gives up after half of that.
 const maxPlacementWait = time.Minute
@@ -58,18 +58,18 @@ func (b *planBuilder) isForsaken(t *cluster.Task) bool {
 	return true
 }
 
-// findWritingSteps returns the steps that have their volumes to themselves. That lasts from when the first is
-// prepared, so that its image is pulled while the replica serves, until the hold has ended or failed and the last has
+// findWritingHooks returns the hooks that have their volumes to themselves. That lasts from when the first is prepared,
+// so that its image is pulled while the replica serves, until the wait for hooks has ended or failed and the last has
 // stopped.
-func findWritingSteps(snap *store.Snapshot, svc *cluster.Service) (steps []*cluster.Task) {
+func findWritingHooks(snap *store.Snapshot, svc *cluster.Service) (steps []*cluster.Task) {
 	for t := range snap.SideTasks(svc.ID) {
-		if !t.IsStep() || !homes.HasVolumes(&t.Spec) {
+		if !t.IsHook() || !homes.HasVolumes(&t.Spec) {
 			continue
 		}
 
 		isPrepared := !cluster.StateBefore(t.Status.State, swarm.TaskStateReady)
-		isCurrent := svc.Held != nil && !svc.Held.Failed && svc.Held.Task == t.ID
-		if isPrepared && snap.MayBeRunning(t) || isCurrent && (isPrepared || t.Side.Step > 1) {
+		isCurrent := svc.HookWait != nil && !svc.HookWait.Failed && svc.HookWait.Task == t.ID
+		if isPrepared && snap.MayBeRunning(t) || isCurrent && (isPrepared || t.Side.Hook > 1) {
 			steps = append(steps, t)
 		}
 	}
@@ -77,10 +77,10 @@ func findWritingSteps(snap *store.Snapshot, svc *cluster.Service) (steps []*clus
 	return steps
 }
 
-// yieldsToStep reports whether a replica must stay stopped, because a step writes to one of its volumes.
-func (b *planBuilder) yieldsToStep(t *cluster.Task) bool {
-	for _, step := range b.writingSteps {
-		if homes.ContestsStep(b.snap, b.svc, t, step) {
+// yieldsToHook reports whether a replica must stay stopped, because a hook writes to one of its volumes.
+func (b *planBuilder) yieldsToHook(t *cluster.Task) bool {
+	for _, step := range b.writingHooks {
+		if homes.ContestsHook(b.snap, b.svc, t, step) {
 			return true
 		}
 	}

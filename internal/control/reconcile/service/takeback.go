@@ -48,7 +48,7 @@ func (b *planBuilder) takeBackSlot(s *slot, n *cluster.Node) {
 		return // a stand-in is serving
 	}
 	if s.current.IsCanary() {
-		return // its trial may have begun again
+		return // its canary phase may have begun again
 	}
 
 	if b.isIdleJob() || b.svc.Spec.Mode.ReplicatedJob != nil && !s.current.WantsToRun() {
@@ -65,7 +65,7 @@ func (b *planBuilder) takeBackSlot(s *slot, n *cluster.Node) {
 		t.Released = false
 		t.Moving = false
 		t.StartAt = b.env.Now // see endedWhileStranded
-		if b.isOutdated(t) || b.yieldsToStep(t) || !b.meetsConstraints(t.Spec.Placement, n) {
+		if b.isOutdated(t) || b.yieldsToHook(t) || !b.meetsConstraints(t.Spec.Placement, n) {
 			continue
 		}
 

@@ -44,9 +44,9 @@ func TestTheRestartPolicyDoesNotCountAStopForTheHealthCheck(t *testing.T) {
 			s.Service("web", 1, func(v *cluster.Service) {
 				v.Spec.TaskTemplate.RestartPolicy = &c.policy
 				v.Spec.TaskTemplate.RestartPolicy.Delay = new(time.Duration)
-				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelReading: "compose"}
+				v.Spec.Labels = map[string]string{cluster.LabelStack: "shop", cluster.LabelCompatMode: "compose"}
 				if c.isSwarmMode {
-					delete(v.Spec.Labels, cluster.LabelReading)
+					delete(v.Spec.Labels, cluster.LabelCompatMode)
 				}
 			})
 			if c.isAwaited {

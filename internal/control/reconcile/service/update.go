@@ -57,8 +57,8 @@ func (b *planBuilder) isPaused() bool { return transition.PhaseOf(b.svc) == tran
 
 // isOutdated reports whether the task must be replaced to match the service's spec: its template, host ports or
 // [cluster.Access] differ, or it predates the service's first published port or route and so has no address on the
-// routing mesh. Changes to the replica count or to other labels do not make a task outdated, and nothing does
-// while the service is held or awaits promotion.
+// routing mesh. Changes to the replica count or to other labels do not make a task outdated, and nothing does while the
+// service waits for its hooks or awaits promotion.
 func (b *planBuilder) isOutdated(t *cluster.Task) bool {
 	if b.svc.KeepsPrevious() {
 		return false
@@ -83,7 +83,7 @@ func AwaitsMesh(snap *store.Snapshot, s *cluster.Service) bool {
 // nothing more until the new status is committed.
 func (b *planBuilder) checkRollout(active []*slot) (rolling, ok bool) {
 	switch {
-	case b.svc.KeepsPrevious(): // the status is that of package hold, or of the canaries
+	case b.svc.KeepsPrevious(): // the status is that of package hooks, or of the canaries
 		return false, true
 	case transition.PhaseOf(b.svc) == transition.Steady:
 		if b.needsRollout(active) {

@@ -16,11 +16,11 @@ func (b *planBuilder) excludes(t, other *cluster.Task) bool {
 	return sharesAddress || isRestart || len(homes.Contested(b.snap, b.svc, t, other)) > 0
 }
 
-// deferToWriters holds back a new task while any other of its slot may still write to one of its volumes. That need
-// not be the task that it replaces: an older one may be a stand-in, or still be stopping. Nor may a step.
+// deferToWriters holds back a new task while any other of its slot may still write to one of its volumes. That need not
+// be the task that it replaces: an older one may be a stand-in, or still be stopping. Nor may a hook.
 func (b *planBuilder) deferToWriters(s *slot, t *cluster.Task) {
 	mayWrite := func(other *cluster.Task) bool { return b.snap.MayBeRunning(other) && b.excludes(t, other) }
-	if t.DesiredState == b.targetState() && (slices.ContainsFunc(s.tasks, mayWrite) || b.yieldsToStep(t)) {
+	if t.DesiredState == b.targetState() && (slices.ContainsFunc(s.tasks, mayWrite) || b.yieldsToHook(t)) {
 		b.deferStart(t)
 	}
 }

@@ -20,12 +20,12 @@ const overlayID = "overlay"
 // composed puts a service into a stack that has the behavior changes of 0.5.
 func composed(s *cluster.Service) {
 	s.Spec.Labels = map[string]string{
-		cluster.LabelStack:   "shop",
-		cluster.LabelReading: "compose",
+		cluster.LabelStack:      "shop",
+		cluster.LabelCompatMode: "compose",
 	}
 }
 
-func inSwarmMode(s *cluster.Service) { delete(s.Spec.Labels, cluster.LabelReading) }
+func inSwarmMode(s *cluster.Service) { delete(s.Spec.Labels, cluster.LabelCompatMode) }
 
 func onOverlay(s *cluster.Service) {
 	s.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: overlayID}}

@@ -50,7 +50,7 @@ func TestNoOtherMoveUsesOrReplacesSuchFiles(t *testing.T) {
 		"the mode compose": func(f fixture) {
 			f.update("db", func(s *cluster.Service) {
 				constraint("node.id==b")(s)
-				s.Spec.Labels = map[string]string{cluster.LabelReading: "compose"}
+				s.Spec.Labels = map[string]string{cluster.LabelCompatMode: "compose"}
 			})
 		},
 	} {

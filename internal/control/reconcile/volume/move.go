@@ -192,7 +192,7 @@ func (b *planBuilder) tasksAtHome(m *move) []*cluster.Task {
 // waitsForStep reports whether a pre_start step uses the volumes. It would not run again after the move.
 func (b *planBuilder) waitsForStep(m *move) bool {
 	return m.Source == cluster.SourceHome &&
-		slices.ContainsFunc(b.tasksAtHome(m), func(t *cluster.Task) bool { return t.IsStep() && homes.IsLive(t) })
+		slices.ContainsFunc(b.tasksAtHome(m), func(t *cluster.Task) bool { return t.IsHook() && homes.IsLive(t) })
 }
 
 // stopsNoTask reports whether no task at the home uses the volumes. Such a move need not wait for its turn: the task

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// A stack's restore has a move for each volume. Package stacks begins them, and sets the phases up to "swapping". This
+// A stack's restore has a move for each volume. Package stack begins them, and sets the phases up to "swapping". This
 // planner keeps the moves in step with those phases, and commits all of them or none.
 
 var errRestoreEnded = errors.New("the restore of its stack has ended")

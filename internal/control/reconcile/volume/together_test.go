@@ -182,7 +182,7 @@ func TestCompanionAdoptsItsDataBeforeItMoves(t *testing.T) {
 	f.update("old", func(s *cluster.Service) {
 		together(s)
 		mounts("old.{{.Task.Slot}}.data")(s)
-		s.Spec.Labels[cluster.LabelReading] = "compose"
+		s.Spec.Labels[cluster.LabelCompatMode] = "compose"
 	})
 	f.wantOn("old", node)
 	f.finish(cluster.StepCopying, cluster.StepLast)

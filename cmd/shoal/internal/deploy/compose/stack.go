@@ -400,7 +400,7 @@ func (s *Stack) addService(name string) error {
 func (s *Stack) validateSpec(spec swarm.ServiceSpec) error {
 	if s.IsComposeMode() {
 		spec.Labels = maps.Clone(spec.Labels)
-		spec.Labels[cluster.LabelReading] = string(ModeCompose)
+		spec.Labels[cluster.LabelCompatMode] = string(ModeCompose)
 	} else if strings.Contains(s.namespace.Descope(spec.Name), ".") {
 		return errors.New("name must be valid as a DNS name component: remove the dot, or " + switchMode)
 	}

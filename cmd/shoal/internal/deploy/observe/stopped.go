@@ -23,7 +23,7 @@ func (r Snapshot) DescribeUnstarted() string {
 	for _, change := range r.submitted.ChangesByHand {
 		s := r.findService(change.Service)
 		isChanged := s.api.Version != r.before[s.Name].Version
-		if change.Kind == shoalapi.HandStopped && isChanged && cluster.IsStopped(&s.api.Spec) {
+		if change.Kind == shoalapi.DriftStopped && isChanged && cluster.IsStopped(&s.api.Spec) {
 			names = append(names, s.Name)
 		}
 	}

@@ -205,6 +205,6 @@ func (w wayOut) listRefused(ctx context.Context, cli *dryrun.Cli, stack shoalapi
 
 	// What an operator has stored, an admin must see and accept in the command itself.
 	return slices.DeleteFunc(losses, func(l shoalapi.PlanFinding) bool {
-		return l.Severity != shoalapi.SeverityRefusal || !slices.Contains(shoalapi.LossKinds, l.Remedy.Allow)
+		return l.Severity != shoalapi.SeverityRefusal || !slices.Contains(shoalapi.DestructiveKinds, l.Remedy.Allow)
 	})
 }

@@ -18,9 +18,9 @@ import (
 func DescribeHandChange(stack string, c shoalapi.HandChange, now time.Time) string {
 	what := c.Setting
 	switch {
-	case c.Kind == shoalapi.HandStopped, c.Kind == shoalapi.HandAdded, c.Kind == shoalapi.HandRemoved:
+	case c.Kind == shoalapi.DriftStopped, c.Kind == shoalapi.DriftAdded, c.Kind == shoalapi.DriftRemoved:
 		what = string(c.Kind)
-	case c.Kind == shoalapi.HandReplicas:
+	case c.Kind == shoalapi.DriftReplicas:
 		what = text.Count(int(c.Replicas), "replica")
 	case c.Image != "":
 		what = "image " + c.Image

@@ -113,7 +113,7 @@ func PrintStages(w io.Writer, stages []shoalapi.Stage) {
 
 	for i, stage := range stages {
 		title := string(stage.Name)
-		if stage.Name == cluster.StageSteps {
+		if stage.Name == cluster.StageHooks {
 			title = "hooks and migrations"
 		}
 

@@ -1,0 +1,241 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// This file puts a submission before the check of operators' inputs, which is [control.OperatorInputs].
+// See docs/internals/design/authorization.md.
+
+// labelFileImage is the label in which Docker's deploy keeps the `image` of the Compose file.
+const labelFileImage = "com.docker.stack.image"
+
+// findInputs adds to sub.inputs. before is the cluster state without the submission, and d has all of it.
+func (d draft) findInputs(ctx context.Context, sub *submission, m driftMerge, before *store.Snapshot) {
+	after := d.snapshot()
+	hasPlaceholders := d.m.IsFork() && sub.IsUnfinished // they would look like changes of host folders
+	isRestricted := !actsAsAdmin(ctx) || after.Preview(sub.stack) != nil
+	if hasPlaceholders || isRestricted || sub.cause == transition.Comparison {
+		return
+	}
+
+	request := control.StackRequest{
+		Stack:          sub.stack,
+		Before:         before,
+		After:          after,
+		ReadsVariables: sub.isFromFiles(),
+		Files:          sub.findOperatorFiles(),
+		IsRestore:      sub.cause.ReplacesData(),
+	}
+
+	// An image update only gives accepted specs their tags' digests, so no variable can enter it. Holding it up would
+	// let a pipeline's variable stop the security updates of a proxy.
+	if sub.cause != transition.ImageUpdate {
+		request.Changes = listStackChanges(before, after)
+	}
+
+	// A service also becomes admin-only without a change of its own, when a privileged one joins its namespaces.
+	hasOperators := control.HasOperators(before, sub.stack)
+	for _, s := range after.StackServices(sub.stack) {
+		request.Specs = append(request.Specs, &s.Spec)
+		if hasOperators {
+			sub.findKeptSettings(before, after, &s.Spec, m)
+		}
+	}
+	sub.inputs.Find(ctx, request)
+}
+
+// checkInputs refuses a submission that has inputs, unless it accepts exactly those. It reports whether it accepts any.
+// before is the cluster state without the submission, and d has all of it.
+func (d draft) checkInputs(
+	ctx context.Context,
+	sub *submission,
+	m driftMerge,
+	r *cluster.Rollout,
+	before *store.Snapshot,
+) (accepts bool, _ error) {
+	d.findInputs(ctx, sub, m, before)
+	if err := d.checkOwnSpecs(ctx, sub, m, r, before); err != nil {
+		return false, err
+	}
+
+	who, _ := roles.PersonFrom(ctx)
+	isAttended := who.Via != "git" && sub.cause != transition.ImageUpdate
+	found, err := sub.inputs.Judge(sub.stack, sub.Allow, isAttended)
+	accepts = err == nil && len(found) > 0
+
+	if sub.ListsLosses && d.m.IsFork() { // also accepted ones, since the console compares its plans before and after
+		sub.out.Findings = append(sub.out.Findings, found...)
+		return accepts, nil
+	}
+	return accepts, err
+}
+
+// findOperatorFiles returns the stored files that a submission has read again, if they are an operator's, or nil.
+func (s *submission) findOperatorFiles() *control.OperatorInput {
+	use := s.Variables
+	if !s.isFromFiles() || use == nil || use.FilesBy == nil || use.FilesBy.IsAdmin {
+		return nil
+	}
+
+	content, _ := store.Marshal([]any{s.Files, s.Attachments, use.Committed, use.Profiles}) // it is plain data
+	return &control.OperatorInput{
+		Version: fmt.Sprintf("files %x", sha256.Sum256(content)),
+		Origin: fmt.Sprintf("%s has deployed the files of revision %d",
+			cmp.Or(use.FilesBy.Name, "an unknown user"), s.BasedOn),
+		Advice: "to replace them, deploy the stack from a folder that you have checked",
+		Accept: func(_ *store.Tx, admin *cluster.InputAuthor) { s.Variables.FilesBy = admin },
+	}
+}
+
+// listAwaited returns the variables of a record that can hold up a change of an admin-only service.
+func listAwaited(record *cluster.Variables) (ids []cluster.VariableID) {
+	for _, v := range record.Unaccepted {
+		ids = append(ids, v.VariableID)
+	}
+	return ids
+}
+
+// describeAwaited returns a reminder if a stack with an admin-only service has unaccepted variables.
+func describeAwaited(snap *store.Snapshot, stack string) []string {
+	awaited := listAwaited(snap.Variables(stack, false))
+	isAdminOnly := func(s *cluster.Service) bool { return roles.CheckConfined(snap, &s.Spec) != nil }
+	if len(awaited) == 0 || !slices.ContainsFunc(snap.StackServices(stack), isAdminOnly) {
+		return nil
+	}
+
+	return []string{fmt.Sprintf("An operator's change of %s awaits acceptance, and can hold up changes to admin-only "+
+		"services: an admin runs 'shoal env accept -p %s'.", listVariableIDs(awaited), stack)}
+}
+
+// explainToOperator adds the likely cause to the refusal of an operator's submission. One stored value that changes an
+// admin-only service makes every deploy fail, also of other changes.
+func (s *submission) explainToOperator(snap *store.Snapshot, err error) error {
+	awaited := listAwaited(snap.Variables(s.stack, false))
+	if !errdefs.IsPermissionDenied(err) || !s.isFromFiles() || len(awaited) == 0 {
+		return err
+	}
+
+	hint := fmt.Sprintf("If the cause is what operators have stored for %s, undo that with "+
+		"'shoal env set --no-deploy' or 'shoal env rm --no-deploy', or ask an admin to deploy the stack.",
+		listVariableIDs(awaited))
+	return fmt.Errorf("%w\n%s", err, text.Fill(strings.SplitAfter(hint, " "), "", ""))
+}
+
+// listVariableIDs names some variables in a message.
+func listVariableIDs(ids []cluster.VariableID) string {
+	var names []string
+	for _, id := range ids {
+		names = append(names, id.String())
+	}
+	return text.ListSome(names, 10)
+}
+
+// findKeptSettings adds what a service that becomes admin-only keeps from the time when operators could change it:
+// changes by hand, and an image that the client has taken from the service.
+func (s *submission) findKeptSettings(before, after *store.Snapshot, spec *swarm.ServiceSpec, m driftMerge) {
+	old, existed := findInStack(before, s.stack, spec.Name)
+	if !existed || roles.CheckConfined(after, spec) == nil || control.VouchesFor(before, &old.Spec, spec) {
+		return
+	}
+
+	input := control.OperatorInput{
+		Version: fmt.Sprintf("service %s %d", old.ID, old.Version.Index),
+		Effect:  control.DescribeAdminOnly(after, spec),
+	}
+
+	own, merged := m.own[spec.Name], m.merged[spec.Name]
+	merged.Mode, merged.TaskTemplate.ForceUpdate = own.Mode, own.TaskTemplate.ForceUpdate // operators may scale any service
+	switch {
+	case !control.SameSpec(own, merged):
+		input.Origin = "an operator may have made the changes by hand that " + spec.Name + " keeps"
+		input.Advice = "the stack's status lists them, and a deploy from a folder undoes them"
+	case s.isFromFiles() && keepsOtherImage(before, &old.Spec, spec):
+		input.Origin = fmt.Sprintf("an operator may have chosen the image %s, which %s keeps in place of %s",
+			cluster.ImageOf(spec), spec.Name, spec.Labels[labelFileImage])
+		input.Advice, input.Action = "to get the image of the Compose file, deploy with --pull", shoalapi.ActionPull
+	default:
+		return
+	}
+	s.inputs.Add(input)
+}
+
+// keepsOtherImage reports whether a service keeps a registry's image that is not the one which its file names. A client
+// keeps the image, for its digest, if the service has the label of the file's image, and an operator can set that label.
+func keepsOtherImage(snap *store.Snapshot, old, spec *swarm.ServiceSpec) bool {
+	image := cluster.ImageOf(spec)
+	if _, isSwarms := snap.ImageByRef(image); isSwarms || image != cluster.ImageOf(old) {
+		return false
+	}
+
+	normalize := func(ref string) string {
+		name, _, _ := strings.Cut(ref, "@")
+		if named, err := reference.ParseNormalizedNamed(name); err == nil {
+			return reference.TagNameOnly(named).String()
+		}
+		return name
+	}
+
+	written := spec.Labels[labelFileImage]
+	hasOtherDigest := strings.Contains(written, "@") && !strings.HasSuffix(image, written[strings.Index(written, "@"):])
+	return written != "" && (normalize(written) != normalize(image) || hasOtherDigest)
+}
+
+// listStackChanges returns the differences between two states in the kinds of record that a Compose file describes. It
+// covers all stacks, because a variable can also choose an object's name.
+func listStackChanges(before, after *store.Snapshot) []store.Event {
+	return slices.Concat(
+		listChanges(before, after, func(a, b *cluster.Service) bool { return control.SameSpec(a.Spec, b.Spec) }),
+		listChanges(before, after, func(a, b *cluster.Network) bool { return isStoredAlike(a.Spec, b.Spec) }),
+		listChanges(before, after, func(a, b *cluster.Secret) bool { return isStoredAlike(a.Spec, b.Spec) }),
+		listChanges(before, after, func(a, b *cluster.Config) bool { return isStoredAlike(a.Spec, b.Spec) }),
+	)
+}
+
+// listChanges returns an event for each record of one kind that was created, changed or removed.
+func listChanges[T interface {
+	cluster.Object
+	comparable
+}](before, after *store.Snapshot, isSame func(a, b T) bool) (changes []store.Event) {
+	for record := range store.List[T](after) {
+		change := store.Event{Kind: record.Kind(), ID: record.Key(), New: record}
+		if old, existed := store.Get[T](before, record.Key()); existed {
+			if old == record || isSame(old, record) {
+				continue
+			}
+			change.Old = old
+		}
+		changes = append(changes, change)
+	}
+
+	for old := range store.List[T](before) {
+		if _, exists := store.Get[T](after, old.Key()); !exists {
+			changes = append(changes, store.Event{Kind: old.Kind(), ID: old.Key(), Old: old})
+		}
+	}
+	return changes
+}
+
+// isStoredAlike reports whether a and b are equal, apart from the difference between nil and empty.
+func isStoredAlike(a, b any) bool {
+	x, errX := store.Marshal(a)
+	y, errY := store.Marshal(b)
+	return errX == nil && errY == nil && slices.Equal(x, y)
+}

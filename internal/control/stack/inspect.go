@@ -1,0 +1,220 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stack/operation"
+	"shoal.dev/shoal/internal/control/stack/restorepoint"
+	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/monitor/status"
+)
+
+// Stack returns the state of a stack; see [shoalapi.PathStack].
+func (c *Controller) Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error) {
+	m, snap, err := c.readSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return InspectStack(ctx, snap, Measured{m.LatestUsage(), m.LatestRequests()}, name, m.Store.Now(), isBrief), nil
+}
+
+// Measured holds what a manager knows besides the records. Either part may be zero.
+type Measured struct {
+	// Reports has the nodes' latest reports, by node ID.
+	Reports map[string]*usage.Report
+	// Requests is what the edges have counted in the [usage.RecentWindow].
+	Requests usage.RequestSums
+}
+
+// InspectStack returns what the person in ctx gets of a stack. One that they do not see is as if absent.
+func InspectStack(
+	ctx context.Context,
+	snap *store.Snapshot,
+	measured Measured,
+	name string,
+	now time.Time,
+	isBrief bool,
+) *shoalapi.Stack {
+	reader, out := visible.To(ctx), shoalapi.Stack{TakesSubmissions: true, SupportsSafeDeploys: true}
+	if !reader.SeesStack(name) {
+		return &out
+	}
+
+	stack := loadStack(snap, name)
+	outcomes := markReplaced(listOutcomes(snap, stack))
+	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
+
+	out.Project = stack.Project
+	out.Maintenance = inspectMaintenance(snap, name)
+	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
+	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, measured.Reports, name),
+		describeBypasses(snap, name), describeOpenDatabases(snap, name),
+		describeAwaited(snap, name), describeOperations(reader, snap, name))
+
+	var blockedRoutes map[string][]string
+	if !isBrief {
+		blockedRoutes = control.DescribeBlockedRoutes(reader, snap, name)
+		out.ChangesByHand = findDrift(snap, name).listUndoneByDeploy(snap)
+		out.Alerts = listFiringAlerts(reader, snap, name, now)
+	}
+
+	out.HasVariables, out.Sleep = hasVariables(snap, name), describeSleep(snap, name, now)
+	revisions := make([]cluster.Revision, len(outcomes))
+	for i, config := range snap.Revisions(name) {
+		if !isBrief {
+			revisions[i] = readRevision(config)
+		}
+
+		out.Revisions = append(out.Revisions, shoalapi.StackRevision{
+			Outcome:   outcomes[i],
+			CreatedAt: config.CreatedAt,
+			Services:  len(revisions[i].Services),
+			Files:     len(revisions[i].Files),
+			Commit:    revisions[i].Commit,
+		})
+	}
+
+	out.Source = describeSource(snap, stack, outcomes)
+	if findSuccessor(snap, stack) != nil {
+		stack.Rollout = nil
+	}
+	view := rollout.NewView(snap, stack, now)
+	out.Stages = view.Stages(stack.Latest())
+	if n := len(out.Revisions); n > 0 && stack.Rollout != nil && stack.Latest().State == cluster.RevisionSuperseded {
+		// The end of a rollout does not interrupt a migration, which may have succeeded since.
+		latest := &out.Revisions[n-1]
+		latest.Migrated = addSorted(slices.Clone(latest.Migrated), view.ListMigrated()...)
+	}
+
+	history := restorepoint.ReadHistory(snap, name, interpreter{})
+	out.Checkpoints = history.DescribeCheckpoints()
+	if !isBrief {
+		out.Timeline = history.Timeline()
+	}
+
+	var unstarted []string
+	for _, op := range operation.ListCurrent(snap, name) {
+		unstarted = append(unstarted, operation.ListUnstarted(snap, op)...)
+	}
+
+	signals := GatherSignals(snap, measured.Requests, now)
+	for _, s := range snap.StackServices(name) {
+		progress, assessed := view.Verdict(s.Spec.Name), status.Assess(snap, s, now, signals, status.ForPeople)
+		if restarts := assessed.Restarts; progress.State == status.Up && s.JobStatus == nil && restarts.Count > 0 {
+			progress.Reason = status.KeepsRestarting + ": " + status.DescribeTask(snap, restarts.Last)
+		}
+
+		requiresSignIn, hasOpenPaths := describeSignIn(snap, s)
+		out.Services = append(out.Services, shoalapi.StackService{
+			Name:     s.Spec.Name,
+			ID:       s.ID,
+			Verdict:  new(assessed.Verdict),
+			State:    string(progress.State),
+			Reason:   progress.Reason,
+			Findings: diagnose(snap, stack, s, now),
+			IsDown:   assessed.LacksServer() || slices.Contains(unstarted, s.ID),
+			Outage:   view.Outage(s.Spec.Name),
+			Revision: findRevisionOf(snap, s, outcomes, revisions),
+			Ports:    s.Endpoint.Ports,
+			Steps:    control.InspectHooks(reader, snap, s),
+			Canary:   control.InspectCanaries(reader, snap, s),
+
+			EarlyFindings:  status.ListEarlyFindings(snap, s, now),
+			RequiresSignIn: requiresSignIn,
+			HasOpenPaths:   hasOpenPaths,
+			BlockedRoutes:  blockedRoutes[s.Spec.Name],
+		})
+	}
+
+	if stack.IsRollingOut() {
+		out.Services = addWaits(out.Services, stack.Rollout, view)
+	}
+	return new(reader.Stack(name, out))
+}
+
+// describeSource returns what the newest revision has read that was not rolled back automatically.
+func describeSource(snap *store.Snapshot, stack *cluster.Stack, outcomes []cluster.Outcome) shoalapi.StackSource {
+	var revision cluster.Revision
+	for i, config := range slices.Backward(snap.Revisions(stack.ID)) {
+		if !outcomes[i].WentBack {
+			revision = readRevision(config)
+			break
+		}
+	}
+
+	source := shoalapi.StackSource{Profiles: cmp.Or(revision.Variables, &cluster.VariableUse{}).Profiles}
+	for _, file := range revision.Files {
+		source.Files = append(source.Files, file.Name)
+	}
+
+	inputs := cmp.Or(stack.InputsInForce(), &cluster.Inputs{})
+	source.IgnoredFiles, source.UsesDefaultFiles = inputs.IgnoredFiles, inputs.UsesDefaultFiles
+	source.EnvFiles = listPlaceholderFiles(stack)
+	return source
+}
+
+// listPlaceholderFiles returns the files that have given the placeholders of a stack's Compose files their values.
+func listPlaceholderFiles(stack *cluster.Stack) (paths []string) {
+	for _, file := range cmp.Or(stack.InputsInForce(), &cluster.Inputs{}).EnvFiles {
+		if !file.IsForServices {
+			paths = append(paths, file.Path)
+		}
+	}
+	return paths
+}
+
+// diagnose returns the findings of a stack's service. If the latest rollout has not touched the service, an earlier
+// rollback is left out, because its cause would pass for that of the latest revision.
+func diagnose(snap *store.Snapshot, stack *cluster.Stack, s *cluster.Service, now time.Time) []cluster.Finding {
+	isUntouched := stack.Rollout != nil && s.Version.Index <= stack.Rollout.BaseIndex
+	return slices.DeleteFunc(status.Diagnose(snap, s, now), func(f cluster.Finding) bool {
+		return isUntouched && f.WasRolledBack
+	})
+}
+
+// findRevisionOf returns the number of the newest revision with the spec that a service's replicas get, or 0.
+func findRevisionOf(snap *store.Snapshot, s *cluster.Service, outcomes []cluster.Outcome, all []cluster.Revision) int {
+	spec, number := s.SpecInForce(), 0
+	for i, r := range slices.Backward(all) {
+		switch {
+		case spec == nil || !hasSpecOf(snap, r, spec):
+		case outcomes[i].WentBack: // only if the service has stayed
+			number = cmp.Or(number, outcomes[i].Number)
+		default:
+			return outcomes[i].Number
+		}
+	}
+	return number
+}
+
+// addWaits adds the services that a rollout has yet to create, and says what each one waits for.
+func addWaits(services []shoalapi.StackService, r *cluster.Rollout, view *rollout.View) []shoalapi.StackService {
+	for _, c := range r.Changes {
+		if c.Spec != nil && view.Verdict(c.Name).State == "" && len(r.Undo) == 0 {
+			services = append(services, shoalapi.StackService{Name: c.Name, State: string(status.Starting)})
+		}
+	}
+
+	for i, s := range services {
+		services[i].WaitsFor = view.WaitsFor(s.Name)
+
+		// Until the leader has made a change that is due, "up" describes the earlier spec.
+		isDue := slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
+			return c.Name == s.Name && c.Progress == cluster.ChangeWaits
+		})
+		if isDue && len(r.Undo) == 0 && s.State == string(status.Up) {
+			services[i].WaitsFor = cmp.Or(services[i].WaitsFor, "its turn")
+		}
+	}
+	slices.SortFunc(services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
+	return services
+}

@@ -1,0 +1,143 @@
+package stack
+
+import (
+	"context"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/control/transition"
+)
+
+// deployPlan is what [draft.commit] writes for a submission.
+type deployPlan struct {
+	// completed is the submission with the specs that its services really get, and with the findings for its user.
+	completed *submission
+	stack     *cluster.Stack
+	revision  cluster.Revision
+	rollout   *cluster.Rollout
+	// settled has the changes that leave the rollout nothing to do.
+	settled []*cluster.ServiceChange
+	// adoptions lists the volumes on nodes that the swarm tracks from now on.
+	adoptions []cluster.VolumeRequest
+	// locks stores those that the rollout's services may cease to show.
+	locks []store.Change
+	// acceptsInputs means that an admin accepts what operators have stored.
+	acceptsInputs bool
+}
+
+// planDeploy decides what a submission does, from the cluster state before it and what registries and nodes have said.
+// It asks no other node, and changes only rehearsal: a copy of before that has the submission's references.
+// The files in testdata/plans pin its results.
+func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, rehearsal draft) (*deployPlan, error) {
+	s, prepared := given.clone(), rehearsal.snapshot()
+	s.whyMigrate = s.findReasonToMigrate(before)
+
+	project := s.mergeProject(before)
+	if err := checkProjectSize(project); err != nil {
+		return nil, err
+	}
+	for i := range s.Services {
+		s.Services[i].Spec = *project.WithLastingCopies(&s.Services[i].Spec)
+	}
+
+	// All checks judge the specs that the services really get, so those are complete first.
+	merge, err := rehearsal.mergeKeptSettings(ctx, s, before)
+	if err != nil {
+		return nil, err
+	}
+
+	// The rehearsal checks the user's role. It precedes all findings that name what that role may not see.
+	p := &deployPlan{completed: s, stack: loadStack(before, s.stack)}
+	p.rollout, err = rehearsal.rehearse(ctx, s)
+	if err != nil {
+		return nil, s.offerPrune(s.explainToOperator(prepared, err))
+	}
+
+	// What no flag allows is refused before what --allow would pass, so that the advised flag does help.
+	p.adoptions, err = s.planVolumes(ctx, before)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkSleep(before, rehearsal.snapshot(), s); err != nil {
+		return nil, err
+	}
+	if err := s.checkNetworkSizes(before, rehearsal.snapshot()); err != nil {
+		return nil, err
+	}
+
+	p.acceptsInputs, err = rehearsal.checkInputs(ctx, s, merge, p.rollout, before)
+	if err != nil {
+		return nil, err
+	}
+
+	// The services get the written specs. The revision records those without the changes by hand.
+	after := rehearsal.snapshot()
+	p.revision = s.newRevision(ctx, after)
+	written := rollout.Specs(p.revision.Services)
+	p.revision.Services = merge.listRecordedSpecs(ctx, after, s, written)
+	s.carryLeftovers(before, merge.stackDrift, written, p.revision.Services)
+	s.out.ChangesByHand = merge.report(before, after, s)
+	s.warnOfRevertedImages(prepared, merge.stackDrift, written)
+
+	p.locks, err = rehearsal.checkDestructive(ctx, s, before, written, merge.stackDrift, p.adoptions)
+	if err != nil {
+		return nil, err
+	}
+
+	p.rollout.BaseIndex, p.rollout.StartedAt = before.Index(), rehearsal.m.Store.Now()
+	return p, s.planStages(ctx, p, before, after, written)
+}
+
+// mergeKeptSettings gives the submitted specs what the stack keeps although its files lack it: bind addresses,
+// changes by hand, and the restrictions of removed services.
+func (d draft) mergeKeptSettings(ctx context.Context, sub *submission, before *store.Snapshot) (driftMerge, error) {
+	// The merge compares these specs with the deployed ones, which have their bound ports and equal versions already.
+	if sub.cause.IsDeploy() {
+		sub.keepLocks(ctx, before, nil)
+		if err := sub.bindNewDatabases(ctx, before); err != nil {
+			return driftMerge{}, err
+		}
+	}
+	if sub.cause != transition.Comparison {
+		sub.keepEqualVersions(d.snapshot())
+	}
+
+	merge := d.keepDrift(ctx, sub)
+	if err := sub.checkStoppedMigrations(before, merge); err != nil {
+		return driftMerge{}, err
+	}
+	if sub.cause.GoesBack() && sub.cause != transition.Comparison {
+		sub.keepLocks(ctx, before, merge.merged)
+	}
+	return merge, merge.addKeptRestrictions(before, sub)
+}
+
+// planStages orders the changes of a plan that has passed its checks, and adds the stages that protect the data.
+// after is the rehearsal, and written has the specs that the services get.
+func (s *submission) planStages(
+	ctx context.Context,
+	p *deployPlan,
+	before, after *store.Snapshot,
+	written rollout.Specs,
+) (err error) {
+	r := p.rollout
+
+	// The findings below concern only the services that change, and some depend on their order.
+	p.settled = sortOut(before, r, p.stack)
+	rollout.Order(r, written)
+	s.planRollback(before, r)
+	s.noteSetupJobs(before, r, written)
+
+	// The checkpoint's notes leave out what a limitation says.
+	s.planLimitations(before, after, p.stack)
+	r.Checkpoint = s.planCheckpoint(before, r, written)
+	r.Restore, err = s.planRestore(ctx, before, after, r)
+	if err != nil {
+		return err
+	}
+
+	planned := &cluster.Stack{ID: p.stack.ID, Rollout: r}
+	s.out.Stages = rollout.NewView(before, planned, r.StartedAt).Stages(&cluster.Outcome{})
+	return nil
+}

@@ -1,0 +1,207 @@
+package stack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/control/visible"
+)
+
+// storeObjects writes the networks, secrets and configs of a deploy, and gives its services their IDs. No task gets a
+// new version before the rollout has come to its service.
+func (d draft) storeObjects(ctx context.Context, sub *submission) error {
+	if !sub.isFromFiles() {
+		return nil
+	}
+	if err := d.storeVariables(ctx, sub); err != nil {
+		return err
+	}
+
+	if p := d.snapshot().Preview(sub.stack); p != nil {
+		d.renewPreview(p)
+		for _, s := range sub.Services {
+			if err := d.storePreviewSecrets(ctx, p, &s.Spec); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, r := range sub.Networks {
+		if err := d.storeNetwork(ctx, sub, r); err != nil {
+			return err
+		}
+	}
+
+	secrets := slices.Clone(sub.Secrets)
+	var revived []string
+	for _, spec := range sub.GeneratedSecrets {
+		_, exists := d.snapshot().SecretByName(spec.Name)
+		if !exists && d.snapshot().Variables(sub.stack, false).Secrets[spec.Name] != nil {
+			revived = append(revived, spec.Name)
+		}
+
+		if err := d.generateSecret(ctx, sub.stack, &spec); err != nil {
+			return failedTo("generate secret", spec.Name, err)
+		}
+		secrets = append(secrets, spec)
+	}
+
+	for _, spec := range secrets {
+		if spec.Data == nil && slices.Contains(sub.EmptySecrets, spec.Name) {
+			spec.Data = []byte{}
+		}
+
+		err := storeFile(ctx, d, sub, spec.Name, spec, (*store.Snapshot).SecretByName, d.CreateSecret, d.UpdateSecret)
+		if err != nil {
+			return err
+		}
+	}
+	for _, spec := range sub.Configs {
+		if spec.Data == nil && slices.Contains(sub.EmptyConfigs, spec.Name) {
+			spec.Data = []byte{}
+		}
+
+		err := storeFile(ctx, d, sub, spec.Name, spec, (*store.Snapshot).ConfigByName, d.CreateConfig, d.UpdateConfig)
+		if err != nil {
+			return err
+		}
+	}
+
+	// A value that has outlived its secret may come from an operator's rotation, so its author is unknown.
+	for _, name := range revived {
+		secret, _ := d.snapshot().SecretByName(name)
+		d.put(func(tx *store.Tx) { control.SetInputAuthor(tx, secret, nil) })
+	}
+
+	snap := d.snapshot()
+	base, err := sub.findBaseVersions(snap)
+	if err != nil {
+		return err
+	}
+
+	for i := range sub.Services {
+		for _, r := range fileReferences(&sub.Services[i].Spec) {
+			// The service's write refuses one that is missing or hidden.
+			*r.id = cmp.Or(base[fileName{r.kind, r.name}], r.latest(snap).ID, r.name)
+		}
+	}
+	return nil
+}
+
+func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.CreateRequest) error {
+	n, exists := d.snapshot().NetworkByName(r.Name)
+	if !exists || n.Spec.Labels[cluster.LabelStack] != sub.stack {
+		if r.Driver != "overlay" && r.Scope != "swarm" {
+			return failedTo("create network", r.Name, invalidArgument(
+				"the driver %q makes a network of one host, which no service can use: give it the driver overlay",
+				r.Driver))
+		}
+		if d.m.CheckNetworkName != nil {
+			if err := d.m.CheckNetworkName(r.Name); err != nil {
+				return failedTo("create network", r.Name, err)
+			}
+		}
+
+		sub.act("Creating network %s", r.Name)
+		_, err := d.CreateNetwork(ctx, r)
+		return failedTo("create network", r.Name, err)
+	}
+
+	if r.Internal && !n.Spec.Internal && sub.cause == transition.Deploy {
+		return refusal("network %s cannot become internal in place, so its tasks would keep their outbound access: "+
+			"give the network a new name", r.Name)
+	}
+
+	for _, setting := range []struct {
+		key        string
+		have, want bool
+	}{
+		{"enable_ipv6", n.Spec.IPv6Enabled, *cmp.Or(r.EnableIPv6, &n.Spec.IPv6Enabled)},
+		{"internal", n.Spec.Internal, r.Internal},
+		{"attachable", n.Spec.Attachable, r.Attachable},
+	} {
+		if setting.have != setting.want {
+			sub.report(check.NetworkSetting,
+				"network %s keeps %s: %t, which cannot change in place: give the network a new name",
+				r.Name, setting.key, setting.have)
+		}
+	}
+	return nil
+}
+
+// storeFile creates or updates a secret or a config.
+func storeFile[Record cluster.Object, Spec any](
+	ctx context.Context,
+	d draft,
+	sub *submission,
+	name string,
+	spec Spec,
+	find func(*store.Snapshot, string) (Record, bool),
+	create func(context.Context, Spec) (string, error),
+	update func(context.Context, string, uint64, Spec) error,
+) error {
+	old, exists := find(d.snapshot(), name)
+	kind := string(old.Kind())
+	if !exists || !visible.To(ctx).Sees(d.snapshot(), old) {
+		sub.act("Creating %s %s", kind, name)
+		_, err := create(ctx, spec)
+		return failedTo("create "+kind, name, err)
+	}
+
+	err := update(ctx, old.Key(), old.GetMeta().Version.Index, spec)
+
+	// Stored files and variables still have the value from before a rotation. That must not block other changes.
+	_, isRetired := errors.AsType[*control.RetiredValueError](err)
+	if isRetired && (sub.BasedOn != 0 || slices.Contains(sub.Inline, name)) {
+		sub.report(check.StoredVariables,
+			"%s %s keeps its rotated value, which its variable or the Compose file still lacks", kind, name)
+		return nil
+	}
+
+	if latest, _ := find(d.snapshot(), name); latest.Key() != old.Key() {
+		sub.act("Rotating %s %s", kind, name)
+	}
+	return failedTo("update "+kind, name, err)
+}
+
+// fileReference is a spec's reference to a "secret" or a "config".
+type fileReference struct {
+	kind, name string
+	id         *string
+}
+
+func fileReferences(spec *swarm.ServiceSpec) (all []fileReference) {
+	c := cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
+	for _, r := range c.Secrets {
+		if r != nil {
+			all = append(all, fileReference{"secret", r.SecretName, &r.SecretID})
+		}
+	}
+	for _, r := range c.Configs {
+		if r != nil {
+			all = append(all, fileReference{"config", r.ConfigName, &r.ConfigID})
+		}
+	}
+	return all
+}
+
+// latest returns the version that has the reference's name now, or the zero value.
+func (r fileReference) latest(snap *store.Snapshot) control.FileVersion {
+	if s, ok := snap.SecretByName(r.name); ok && r.kind == "secret" {
+		return control.FindVersion(snap, s.ID)
+	}
+	if c, ok := snap.ConfigByName(r.name); ok && r.kind == "config" {
+		return control.FindVersion(snap, c.ID)
+	}
+	return control.FileVersion{}
+}

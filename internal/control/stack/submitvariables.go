@@ -1,0 +1,331 @@
+package stack
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/audit"
+	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/passwords"
+	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/text"
+)
+
+// maxGeneratedSecrets limits the values that one stack's [cluster.Variables.Secrets] keeps.
+const maxGeneratedSecrets = 50
+
+// isFromFiles reports whether a client has made the specs from Compose files, so that the swarm must complete them.
+func (s *submission) isFromFiles() bool { return s.cause.IsDeploy() || s.BasedOn != 0 }
+
+// storeVariables checks that the client has read the current variables, and writes the submission's change of them.
+func (d draft) storeVariables(ctx context.Context, sub *submission) error {
+	if sub.Variables != nil {
+		sub.noteFilesAuthor(ctx, d.snapshot())
+	}
+
+	old := d.snapshot().VariablesForDeploy(sub.stack)
+	switch {
+	case sub.Variables == nil && sub.VariableChange != nil:
+		return invalidArgument("a submission with a VariableChange also needs Variables")
+	case sub.Variables == nil: // checkDestructive judges a client that has not read them
+		return nil
+	case sub.Variables.Number != old.Number:
+		return errdefs.ErrConflict.WithMessage(fmt.Sprintf(
+			"the variables of stack %s were changed meanwhile, so nothing was deployed: repeat the command", sub.stack))
+	case sub.VariableChange == nil:
+		return nil
+	}
+
+	if err := d.changeVariables(ctx, d.snapshot().Variables(sub.stack, false), *sub.VariableChange); err != nil {
+		return err
+	}
+
+	changed := d.snapshot().VariablesForDeploy(sub.stack)
+	if changed.Number == old.Number {
+		return nil
+	}
+
+	if err := checkDependents(*sub.VariableChange, old.VariableSet, changed.VariableSet); err != nil {
+		return err
+	}
+
+	sub.Variables.Number = changed.Number
+	sub.undo = changed.UndoTo(old.VariableSet)
+	sub.undo.Unaccepted = old.Unaccepted
+	return nil
+}
+
+// checkDependents refuses a change whose client does not follow references, and so has made specs with stale values.
+func checkDependents(change cluster.VariableChange, old, changed cluster.VariableSet) error {
+	for _, id := range old.ListDependents(change, changed) {
+		if !slices.Contains(change.Dependents, id) {
+			return refusal("this also changes variable %s, and the client is too old to follow that:\n"+
+				"upgrade the client, or add --no-deploy and then deploy", id)
+		}
+	}
+	return nil
+}
+
+// keepVariablesUndo stores what [draft.settleVariables] needs, once the submission has its revision.
+func (d draft) keepVariablesUndo(sub *submission) {
+	if sub.undo == nil {
+		return
+	}
+
+	record := cluster.ShallowCopy(d.snapshot().Variables(sub.stack, false))
+	record.Undo = sub.undo
+	record.Undo.Revision = sub.out.ID
+	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
+}
+
+// settleVariables takes back the variables of a revision that is rolled back automatically, unless a service goes on
+// working with them. If the revision ends in any other way, it forgets the earlier values.
+func (d draft) settleVariables(stack *cluster.Stack) {
+	record := cluster.ShallowCopy(d.snapshot().Variables(stack.ID, false))
+	if record.Undo == nil {
+		return
+	}
+
+	switch latest := stack.Latest(); {
+	case latest.ID != record.Undo.Revision: // a later revision has been made with the new values
+	case latest.WentBack && len(latest.Working) == 0:
+		record.Unaccepted = revertAuthors(record)
+		record.VariableSet = record.Revert(*record.Undo)
+	case stack.IsRollingOut():
+		return
+	}
+
+	record.Undo = nil
+	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
+}
+
+// generateSecret gives the spec of a missing secret the value that it had before `stack rm`, or else a new value.
+func (d draft) generateSecret(ctx context.Context, stack string, spec *swarm.SecretSpec) error {
+	spec.Data = nil
+	if _, exists := d.snapshot().SecretByName(spec.Name); exists {
+		return nil
+	}
+
+	record := d.snapshot().Variables(stack, false).Clone().(*cluster.Variables)
+	spec.Data = record.Secrets[spec.Name]
+	switch {
+	case spec.Data != nil:
+		return nil
+	case len(record.Secrets) >= maxGeneratedSecrets:
+		return invalidArgument("a stack can have %d generated secrets: give this secret a file", maxGeneratedSecrets)
+	case record.Secrets == nil:
+		record.Secrets = map[string][]byte{}
+	}
+
+	spec.Data = []byte(cluster.GenerateValue())
+	record.Secrets[spec.Name] = spec.Data
+	return d.writeVariables(ctx, record)
+}
+
+// findLockouts returns the losses of the passwords in whose place a submission generates secrets. before is the cluster
+// state without the submission.
+func (d draft) findLockouts(
+	ctx context.Context,
+	sub *submission,
+	before *store.Snapshot,
+	adoptions []cluster.VolumeRequest,
+) (found []destructive.Change) {
+	if before.Preview(sub.stack) != nil { // it must not get production's passwords
+		return nil
+	}
+
+	deploy := passwords.Deploy{Specs: sub.specs()}
+	deploy.HostHasVolume = func(name string) bool { return d.hostHasVolume(ctx, name) }
+	for _, adoption := range adoptions {
+		deploy.Adopted = append(deploy.Adopted, adoption.Volume)
+	}
+	for _, spec := range sub.GeneratedSecrets {
+		_, exists := before.SecretByName(spec.Name)
+		if !exists && before.Variables(sub.stack, false).Secrets[spec.Name] == nil {
+			deploy.Generated = append(deploy.Generated, spec.Name)
+		}
+	}
+
+	for _, lockout := range passwords.FindLockouts(before, deploy) {
+		found = append(found, destructive.Lockout(lockout))
+	}
+	return found
+}
+
+// fileName identifies a secret or config, whatever its version.
+type fileName struct{ kind, name string }
+
+// findBaseVersions returns the IDs for the secrets and configs that a submission takes from the revision that it is
+// based on. Their newest versions may belong to a later revision.
+func (s *submission) findBaseVersions(snap *store.Snapshot) (map[fileName]string, error) {
+	ids := map[fileName]string{}
+	if s.BasedOn == 0 {
+		return ids, nil
+	}
+
+	config, err := findRollback(snap, s.stack, s.BasedOn)
+	if err != nil {
+		return nil, err
+	}
+
+	isSubmitted := map[fileName]bool{}
+	for _, spec := range s.Secrets {
+		isSubmitted[fileName{"secret", spec.Name}] = true
+	}
+	for _, spec := range s.Configs {
+		isSubmitted[fileName{"config", spec.Name}] = true
+	}
+
+	for _, spec := range readRevision(config).Services {
+		for _, ref := range fileReferences(&spec) {
+			if name := (fileName{ref.kind, ref.name}); !isSubmitted[name] && ids[name] == "" {
+				ids[name] = s.chooseVersion(snap, ref, false)
+			}
+		}
+	}
+	return ids, nil
+}
+
+// keepCurrentVariables gives a rollback the specs that the client has made with today's variables, if there are any,
+// and names the variables that have changed since the revision. One of them may be a password that was rotated.
+func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster.Revision, r shoalapi.Rollback) {
+	s.Variables = revision.Variables
+	if revision.Variables == nil || r.IsExact {
+		return
+	}
+
+	// See [draft.takeBackImageVariables], which also reports an error.
+	stored := snap.VariablesForDeploy(s.stack).VariableSet
+	imageChanges := stored.ListImageChanges(*revision.Variables)
+	if next, err := stored.WithImageVariables(imageChanges, "", time.Time{}); err == nil {
+		stored = next
+	}
+
+	changed := stored.ChangedSince(*revision.Variables)
+	if len(changed) == 0 {
+		return
+	}
+
+	// A variable that refers to one of those follows it back.
+	var returning []cluster.VariableID
+	for _, v := range imageChanges {
+		returning = append(returning, v.VariableID)
+	}
+	returning = stored.WithReferrers(returning)
+
+	var names []string
+	for _, id := range changed {
+		if !slices.Contains(returning, id) {
+			names = append(names, id.String())
+		}
+	}
+
+	current, number := r.WithVariables, s.out.RolledBackTo
+	if current == nil || choosesOtherImages(current, revision) {
+		if len(names) > 0 {
+			s.report(check.StoredVariables,
+				"the services get the values that revision %d had for %s; the next deploy uses the stored values again",
+				number, text.ListSome(names, 10))
+		}
+		return
+	}
+
+	s.out.Actions = nil // findBaseVersions says which versions are restored
+	s.BasedOn, s.Variables, s.Secrets, s.Configs = number, current.Variables, current.Secrets, current.Configs
+	if len(names) > 0 {
+		s.add(shoalapi.PlanFinding{
+			Code: check.StoredVariables,
+			Text: fmt.Sprintf("the rollback does not undo what was stored for %s after revision %d",
+				text.ListSome(names, 10), number),
+			Remedy: shoalapi.Remedy{Text: "To go back, use 'shoal env set'", Action: shoalapi.ActionStoreVariables},
+		})
+	}
+
+	awaited := rollout.Specs(revision.Services).Awaited()
+	for _, service := range current.Services {
+		name := service.Spec.Name
+		i := slices.IndexFunc(s.Services, func(old shoalapi.SubmittedService) bool { return old.Spec.Name == name })
+		if i < 0 || wasTakenBack(snap, s.stack, name, revision) {
+			continue
+		}
+
+		if awaited[name] {
+			s.keepFromRunning(snap, &service.Spec)
+		}
+		s.Services[i] = service
+	}
+}
+
+// wasTakenBack reports whether a user has already rolled a service back to its spec in a revision. It then does not run
+// with the stored values, which may be what has made it crash, and a rollback of the stack must not give it those.
+func wasTakenBack(snap *store.Snapshot, stack, name string, revision cluster.Revision) bool {
+	service, exists := findInStack(snap, stack, name)
+	return exists && transition.IsRollback(service) && hasSpecOf(snap, revision, &service.Spec)
+}
+
+// refreshSources gives the latest revision the files of a deploy that has changed no service. If a value was replaced by
+// a placeholder, a later change of that variable must find the placeholder. An operator does not replace an admin's
+// files that way, and an admin accepts an operator's.
+func (d draft) refreshSources(ctx context.Context, sub *submission, config *cluster.Config, next cluster.Revision) {
+	use := next.Variables
+	if use == nil || use.IsPartial || len(next.Files) == 0 {
+		return
+	}
+
+	kept := readRevision(config)
+	hasOtherFiles := !slices.Equal(kept.Files, next.Files) || !slices.Equal(kept.Attachments, next.Attachments)
+	author, nextAuthor := findFilesAuthor(d.snapshot(), sub.stack, kept), use.FilesBy
+	isAcceptance := nextAuthor != nil && nextAuthor.IsAdmin && !author.IsAdmin
+	switch {
+	case kept.Variables != nil && !usesVariables(kept.Variables) && !usesVariables(use) && !isAcceptance:
+		return
+	case author.IsAdmin && nextAuthor != nil && !nextAuthor.IsAdmin:
+		if hasOtherFiles {
+			sub.report(check.StoredVariables,
+				"revision %d keeps the files that %s has deployed, so 'shoal env set' reads those and not yours",
+				cluster.RevisionNumber(&config.Spec), cmp.Or(author.Name, "an admin"))
+		}
+		return
+	}
+
+	kept.Files, kept.Attachments, kept.Variables = next.Files, next.Attachments, use
+	spec, warnings, err := kept.Config(config.Spec.Labels[cluster.LabelStack], cluster.RevisionNumber(&config.Spec))
+	isTooLarge := err != nil || len(warnings) > 0
+	if isTooLarge || bytes.Equal(spec.Data, config.Spec.Data) {
+		return
+	}
+
+	refreshed := cluster.ShallowCopy(config)
+	refreshed.Spec.Data = spec.Data
+	d.put(func(tx *store.Tx) {
+		tx.Write(store.PutSpec(refreshed))
+		if who, ok := roles.PersonFrom(ctx); ok && (hasOtherFiles || isAcceptance) {
+			audit.Write(tx, who, cluster.Audit{
+				Action: "update",
+				Object: cluster.KindStack,
+				Name:   sub.stack,
+				Stack:  sub.stack,
+				Detail: fmt.Sprint("files of revision ", cluster.RevisionNumber(&config.Spec)),
+			})
+		}
+	})
+}
+
+// usesVariables reports whether a change of variables could affect a revision, or would be refused for it.
+func usesVariables(use *cluster.VariableUse) bool {
+	count := len(use.Stored) + len(use.Local) + len(use.Unset) + len(use.EnvFiles) + len(use.Committed)
+	return count > 0 || use.IsPartial
+}
