@@ -72,7 +72,7 @@ func (a *api) alertRoutes() []route {
 		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))).onLeader().previewable().
 			describe("updateReceiver", "Replaces a receiver's spec").
 			takes(cluster.ReceiverSpec{}),
-		post(shoalapi.PathReceiverTest, with(a.testReceiver)).onLeader().previewable().
+		post(shoalapi.PathReceiverTest, with(serveResultFor(a.Alerts, Alerts.TestReceiver))).onLeader().previewable().
 			describe("testReceiver", "Sends a test message. The result has `Response` or `Problem`").
 			returns(cluster.ReceiverTest{}),
 		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader().previewable().
@@ -95,14 +95,6 @@ func (a *api) listAlerts(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, list)
-}
-
-func (a *api) testReceiver(c *call) error {
-	result, err := a.Alerts.TestReceiver(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, result)
 }
 
 func listAlertSettings[T any](b Alerts, list func(Alerts, context.Context) ([]T, error)) handlerFunc {

@@ -37,7 +37,7 @@ func (a *api) backupRoutes() []route {
 	with := requireBackend(a.Backups != nil, "backup repositories")
 	const slow = PlaceTimeout + requestTimeout
 	return []route{
-		get(shoalapi.PathPlaces, with(a.listBackupPlaces)).
+		get(shoalapi.PathPlaces, with(serveResult(a.Backups, Backups.BackupPlaces))).
 			describe("listBackupRepositories", "Lists the backup repositories").
 			returns([]cluster.BackupPlaceSpec{}),
 		post(shoalapi.PathPlaceCreate, with(a.setBackupPlace(true))).onLeader().previewable().withTimeout(slow).
@@ -67,14 +67,6 @@ func (a *api) backupRoutes() []route {
 			describe("storeSwarmBackup", "Stores the cluster state in a backup repository").
 			returns(shoalapi.Created{}),
 	}
-}
-
-func (a *api) listBackupPlaces(c *call) error {
-	all, err := a.Backups.BackupPlaces(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, all)
 }
 
 func (a *api) setBackupPlace(create bool) handlerFunc {

@@ -10,9 +10,9 @@ import (
 
 func (a *api) configRoutes() []route {
 	return []route{
-		get("/configs", a.withControl(a.listConfigs)).previewable(),
+		get("/configs", a.withControl(serveList(a.Control, Control.Configs))).previewable(),
 		post("/configs/create", a.withControl(a.createConfig)).onLeader().previewable(),
-		get("/configs/{id}", a.withControl(a.inspectConfig)).previewable(),
+		get("/configs/{id}", a.withControl(serveResultFor(a.Control, Control.Config))).previewable(),
 		del("/configs/{id}", a.withControl(a.removeConfig)).onLeader().previewable(),
 		post("/configs/{id}/update", a.withControl(a.updateConfig)).onLeader().previewable(),
 		post(shoalapi.PathConfigRotate, a.withControl(a.rotateConfig)).onLeader().previewable().
@@ -22,20 +22,6 @@ func (a *api) configRoutes() []route {
 			describe("listConfigVersions", "Lists a config's versions, the newest first").
 			returns([]shoalapi.FileVersion{}),
 	}
-}
-
-func (a *api) listConfigs(c *call) error {
-	filters, err := c.filters()
-	if err != nil {
-		return err
-	}
-
-	configs, err := a.Control.Configs(c.Context(), filters)
-	if err != nil {
-		return err
-	}
-
-	return c.writeJSONList(elements(configs))
 }
 
 func (a *api) createConfig(c *call) error {
@@ -53,14 +39,6 @@ func (a *api) createConfig(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusCreated, swarm.ConfigCreateResponse{ID: id})
-}
-
-func (a *api) inspectConfig(c *call) error {
-	config, err := a.Control.Config(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, config)
 }
 
 func (a *api) removeConfig(c *call) error {

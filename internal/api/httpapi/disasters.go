@@ -31,10 +31,11 @@ func (a *api) disasterRoutes() []route {
 			describe("getBackupStatus", "Returns what you would lose if all machines were lost").
 			query(boolParam("probe", "Also try to delete a probe object from each repository on a REST server")).
 			returns(shoalapi.BackupStatus{}),
-		get(shoalapi.PathRestoreStatus, with(a.showRestoreStatus)).
+		get(shoalapi.PathRestoreStatus, with(serveResult(a.Disasters, Disasters.RestoreStatus))).
 			describe("getRestoreStatus", "Returns the progress of a restore").
 			returns(shoalapi.RestoreStatus{}).worksOnAnyNode(),
-		post(shoalapi.PathRestorePlan, with(a.planRestore)).onThisNode().endsWithClient().previewable().
+		post(shoalapi.PathRestorePlan, with(serveRequest(a.Disasters, Disasters.PlanRestore))).
+			onThisNode().endsWithClient().previewable().
 			withTimeout(restorePlanTimeout).
 			describe("planRestore", "Reads a backup repository, and plans the restore of a swarm").
 			takes(shoalapi.RestoreRequest{}).returns(cluster.RestorePlan{}).worksOnAnyNode(),
@@ -53,27 +54,6 @@ func (a *api) showBackupStatus(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, s)
-}
-
-func (a *api) showRestoreStatus(c *call) error {
-	s, err := a.Disasters.RestoreStatus(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, s)
-}
-
-func (a *api) planRestore(c *call) error {
-	var req shoalapi.RestoreRequest
-	if err := c.readJSON(&req); err != nil {
-		return err
-	}
-
-	plan, err := a.Disasters.PlanRestore(c.Context(), req)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, plan)
 }
 
 func (a *api) beginRestore(c *call) error {

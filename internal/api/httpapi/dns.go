@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -22,7 +21,7 @@ type DNS interface {
 func (a *api) dnsRoutes() []route {
 	with := requireBackend(a.DNS != nil, "DNS zones")
 	return []route{
-		get(shoalapi.PathDNS, with(a.inspectDNS)).onLeader().
+		get(shoalapi.PathDNS, with(serveResult(a.DNS, DNS.DNS))).onLeader().
 			describe("getDNS", "Returns the DNS zones and names").
 			returns(cluster.DNSStatus{}),
 		post(shoalapi.PathDNSZones, with(a.putDNSZone)).onLeader().previewable().
@@ -34,14 +33,6 @@ func (a *api) dnsRoutes() []route {
 		post(shoalapi.PathDNSReclaim, with(a.reclaimDNSName)).onLeader().previewable().
 			describe("reclaimDNSName", "Takes a DNS name back from a standby cluster"),
 	}
-}
-
-func (a *api) inspectDNS(c *call) error {
-	status, err := a.DNS.DNS(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, status)
 }
 
 func (a *api) putDNSZone(c *call) error {

@@ -35,10 +35,11 @@ func (a *api) edgeRoutes() []route {
 			takes(cluster.EdgeSpec{}),
 		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader().previewable().
 			describe("disableEdge", "Disables the edge"),
-		get(shoalapi.PathEdgeCertificates, with(a.listEdgeCertificates)).previewable().
+		get(shoalapi.PathEdgeCertificates, with(serveResult(a.Edge, Edge.EdgeCertificates))).previewable().
 			describe("listCertificates", "Lists the custom certificates").
 			returns([]shoalapi.EdgeCertificate{}),
-		post(shoalapi.PathEdgeCertificate, with(a.addEdgeCertificate)).onLeader().previewable().
+		post(shoalapi.PathEdgeCertificate, with(serveResultFor(a.Edge, Edge.AddEdgeCertificate))).
+			onLeader().previewable().
 			describe("addCertificate", "Serves the certificate in the secret with this name").
 			returns(shoalapi.EdgeCertificate{}),
 		del(shoalapi.PathEdgeCertificate, with(a.removeEdgeCertificate)).onLeader().previewable().
@@ -69,22 +70,6 @@ func (a *api) enableEdge(c *call) error {
 }
 
 func (a *api) disableEdge(c *call) error { return a.Edge.DisableEdge(c.Context()) }
-
-func (a *api) listEdgeCertificates(c *call) error {
-	certs, err := a.Edge.EdgeCertificates(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, certs)
-}
-
-func (a *api) addEdgeCertificate(c *call) error {
-	cert, err := a.Edge.AddEdgeCertificate(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, cert)
-}
 
 func (a *api) removeEdgeCertificate(c *call) error {
 	return a.Edge.RemoveEdgeCertificate(c.Context(), c.pathParam)

@@ -16,7 +16,7 @@ func (a *api) execRoutes() []route {
 		post("/containers/{name*}/exec", with(a.createExec)).onThisNode(),
 		post("/exec/{id}/start", with(a.startExec)).onThisNode().noTimeout(),
 		post("/exec/{id}/resize", with(a.resizeExec)).onThisNode(),
-		get("/exec/{id}/json", with(a.inspectExec)),
+		get("/exec/{id}/json", with(serveResultFor(a.Containers, Containers.InspectExec))),
 	}
 }
 
@@ -109,12 +109,4 @@ func (c *call) terminalSize() (height, width uint, err error) {
 		*dst = uint(n)
 	}
 	return height, width, nil
-}
-
-func (a *api) inspectExec(c *call) error {
-	r, err := a.Containers.InspectExec(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, r)
 }

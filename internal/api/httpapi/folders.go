@@ -65,7 +65,7 @@ func (a *api) folderRoutes() []route {
 			describe("authorizeFolderUse", "Authorizes and audits a request about a volume's files").
 			query(name, checkpoint, file, textParam("node", "The node's ID"),
 				textParam("action", "The last part of the request's path")).internal(),
-		post(shoalapi.PathFolderNode, onLeader(a.placeFolder)).onLeader().readOnly().
+		post(shoalapi.PathFolderNode, onLeader(serveRequestFor(a.Stacks, Stacks.PlaceFolder))).onLeader().readOnly().
 			describe("placeFolder", "Chooses the node for a new `./` mount's volume").internal(),
 		post(shoalapi.PathIgnoredFiles, onLeader(a.ignoreFiles)).onLeader().previewable().
 			describe("ignoreFiles", "Makes deploys leave paths in a stack's `./` mounts as the node has them").
@@ -228,19 +228,6 @@ func (a *api) allowFolderUse(c *call) error {
 		Checkpoint: c.query.Get("checkpoint"),
 		Path:       c.query.Get("path"),
 	})
-}
-
-func (a *api) placeFolder(c *call) error {
-	var p shoalapi.FolderPlacement
-	if err := c.readJSON(&p); err != nil {
-		return err
-	}
-
-	node, err := a.Stacks.PlaceFolder(c.Context(), c.pathParam, p)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, node)
 }
 
 func (a *api) ignoreFiles(c *call) error {

@@ -30,10 +30,10 @@ func (a *api) followRoutes() []route {
 	with := requireBackend(a.Follows != nil, "following Git")
 	withLogs := requireBackend(a.FollowLogs != nil, "the logs of Git deployments")
 	return []route{
-		get(shoalapi.PathFollows, with(a.listFollows)).previewable().
+		get(shoalapi.PathFollows, with(serveResult(a.Follows, Follows.Follows))).previewable().
 			describe("listGitDeployments", "Lists the stacks that are deployed from Git").
 			returns([]shoalapi.Following{}),
-		get(shoalapi.PathFollow, with(a.inspectFollow)).onLeader().
+		get(shoalapi.PathFollow, with(serveResultFor(a.Follows, Follows.Following))).onLeader().
 			describe("getGitDeployment", "Returns a stack's Git deployment, with the end of its last deploy's output").
 			returns(shoalapi.Following{}),
 		post(shoalapi.PathFollow, with(a.follow)).onLeader().previewable().
@@ -42,7 +42,7 @@ func (a *api) followRoutes() []route {
 		post(shoalapi.PathFollowSync, with(a.syncFollow)).onLeader().previewable().
 			describe("syncGitDeployment", "Deploys the newest commit, even if it was tried before").
 			takes(shoalapi.FollowSync{}),
-		post(shoalapi.PathFollowKey, with(a.ensureDeployKey)).onLeader().previewable().
+		post(shoalapi.PathFollowKey, with(serveResultFor(a.Follows, Follows.EnsureDeployKey))).onLeader().previewable().
 			describe("ensureDeployKey", "Returns the public half of a stack's deploy key, and creates a missing key").
 			returns(shoalapi.DeployKey{}),
 		get(shoalapi.PathFollowLog, withLogs(a.readFollowLog)).
@@ -53,22 +53,6 @@ func (a *api) followRoutes() []route {
 		del(shoalapi.PathFollow, with(a.unfollow)).onLeader().previewable().
 			describe("removeGitDeployment", "Stops deploying from Git, and leaves the services running"),
 	}
-}
-
-func (a *api) listFollows(c *call) error {
-	all, err := a.Follows.Follows(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, all)
-}
-
-func (a *api) inspectFollow(c *call) error {
-	f, err := a.Follows.Following(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, f)
 }
 
 func (a *api) follow(c *call) error {
@@ -87,14 +71,6 @@ func (a *api) syncFollow(c *call) error {
 		}
 	}
 	return a.Follows.SyncFollow(c.Context(), c.pathParam, options)
-}
-
-func (a *api) ensureDeployKey(c *call) error {
-	key, err := a.Follows.EnsureDeployKey(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, key)
 }
 
 func (a *api) readFollowLog(c *call) error {

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -17,7 +16,7 @@ type joinTokens interface {
 func (a *api) joinTokenRoutes() []route {
 	with := requireBackend(a.Team != nil, "one-time join tokens")
 	return []route{
-		get(shoalapi.PathJoinTokens, with(a.listJoinTokens)).previewable().
+		get(shoalapi.PathJoinTokens, with(serveResult(a.Team, Team.JoinTokens))).previewable().
 			describe("listJoinTokens", "Lists the one-time join tokens that have not expired").
 			returns([]shoalapi.JoinTokenStatus{}),
 		post(shoalapi.PathJoinTokens, with(changeTeam(a, Team.CreateJoinToken))).onLeader().previewable().
@@ -26,15 +25,6 @@ func (a *api) joinTokenRoutes() []route {
 		del(shoalapi.PathJoinToken, with(a.revokeJoinToken)).onLeader().previewable().
 			describe("revokeJoinToken", "Revokes the one-time join token with this ID"),
 	}
-}
-
-func (a *api) listJoinTokens(c *call) error {
-	tokens, err := a.Team.JoinTokens(c.Context())
-	if err != nil {
-		return err
-	}
-
-	return c.writeJSON(http.StatusOK, tokens)
 }
 
 func (a *api) revokeJoinToken(c *call) error { return a.Team.RevokeJoinToken(c.Context(), c.pathParam) }

@@ -21,7 +21,7 @@ type keyRotations interface {
 func (a *api) keyRotationRoutes() []route {
 	with := requireBackend(a.Backups != nil, "key rotations")
 	return []route{
-		get(shoalapi.PathKeyRotation, with(a.showKeyRotation)).
+		get(shoalapi.PathKeyRotation, with(serveResult(a.Backups, Backups.KeyRotation))).
 			describe("getKeyRotation", "Returns the progress of a key rotation, and the steps that are left to you").
 			returns(shoalapi.KeyRotationStatus{}),
 		post(shoalapi.PathKeyRotation, with(a.rotateKeys)).onLeader().previewable().withTimeout(keyRotationTimeout).
@@ -31,14 +31,6 @@ func (a *api) keyRotationRoutes() []route {
 			describe("finishKeyRotation", "Marks a key rotation as finished").
 			returns(struct{}{}),
 	}
-}
-
-func (a *api) showKeyRotation(c *call) error {
-	status, err := a.Backups.KeyRotation(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, status)
 }
 
 func (a *api) rotateKeys(c *call) error {

@@ -53,14 +53,14 @@ type RestoreRequest struct {
 func (a *api) maintenanceRoutes() []route {
 	with := requireBackend(a.Maintenance != nil, "swarms")
 	return []route{
-		get(shoalapi.PathSwarmHealth, with(a.swarmHealth)).
+		get(shoalapi.PathSwarmHealth, with(serveResult(a.Maintenance, Maintenance.Health))).
 			describe("getSwarmHealth", "Asks all managers for the swarm's health. Works without a quorum").
 			returns(shoalapi.SwarmHealth{}),
 		get(shoalapi.PathNetworkCheck, with(a.checkNetworks)).
 			describe("checkNetworks", "Compares the networks with each node's kernel").
 			query(textParam("network", "Selects one network")).
 			returns(shoalapi.NetworkCheck{}),
-		get(shoalapi.PathPorts, with(a.listPorts)).
+		get(shoalapi.PathPorts, with(serveResult(a.Maintenance, Maintenance.Ports))).
 			describe("listPorts", "Lists the open ports of all nodes, their IP allowlists and the dropped packets").
 			returns(shoalapi.Ports{}),
 
@@ -97,28 +97,12 @@ func (a *api) maintenanceRoutes() []route {
 	}
 }
 
-func (a *api) swarmHealth(c *call) error {
-	h, err := a.Maintenance.Health(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, h)
-}
-
 func (a *api) checkNetworks(c *call) error {
 	n, err := a.Maintenance.CheckNetworks(c.Context(), c.query.Get("network"))
 	if err != nil {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, n)
-}
-
-func (a *api) listPorts(c *call) error {
-	ports, err := a.Maintenance.Ports(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, ports)
 }
 
 func (a *api) readdress(c *call) error {

@@ -1,40 +1,14 @@
 package httpapi
 
-import (
-	"net/http"
-
-	"github.com/moby/moby/api/types/swarm"
-)
+import "github.com/moby/moby/api/types/swarm"
 
 func (a *api) nodeRoutes() []route {
 	return []route{
-		get("/nodes", a.withControl(a.listNodes)).previewable(),
-		get("/nodes/{id}", a.withControl(a.inspectNode)).previewable(),
+		get("/nodes", a.withControl(serveList(a.Control, Control.Nodes))).previewable(),
+		get("/nodes/{id}", a.withControl(serveResultFor(a.Control, Control.Node))).previewable(),
 		del("/nodes/{id}", a.withControl(a.removeNode)).onLeader().previewable(),
 		post("/nodes/{id}/update", a.withControl(a.updateNode)).onLeader().previewable(),
 	}
-}
-
-func (a *api) listNodes(c *call) error {
-	filters, err := c.filters()
-	if err != nil {
-		return err
-	}
-
-	nodes, err := a.Control.Nodes(c.Context(), filters)
-	if err != nil {
-		return err
-	}
-
-	return c.writeJSONList(elements(nodes))
-}
-
-func (a *api) inspectNode(c *call) error {
-	n, err := a.Control.Node(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, n)
 }
 
 func (a *api) removeNode(c *call) error {

@@ -17,7 +17,7 @@ type Policies interface {
 func (a *api) policyRoutes() []route {
 	with := requireBackend(a.Policies != nil, "policies")
 	return []route{
-		get(shoalapi.PathPolicies, with(a.listPolicies)).previewable().
+		get(shoalapi.PathPolicies, with(serveResult(a.Policies, Policies.Policies))).previewable().
 			describe("listPolicies", "Lists the [policies](../guides/policies.md), with their current usage").
 			returns([]shoalapi.Policy{}),
 		post(shoalapi.PathPolicies, with(a.putPolicy)).onLeader().previewable().
@@ -28,14 +28,6 @@ func (a *api) policyRoutes() []route {
 			query(textParam("stacks", "The policy's pattern of stack names").required()).
 			returns(struct{}{}),
 	}
-}
-
-func (a *api) listPolicies(c *call) error {
-	all, err := a.Policies.Policies(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, all)
 }
 
 func (a *api) putPolicy(c *call) error {

@@ -23,7 +23,7 @@ type Previews interface {
 func (a *api) previewRoutes() []route {
 	with := requireBackend(a.Stacks != nil, "previews")
 	return []route{
-		get(shoalapi.PathPreviewRules, with(a.inspectPreviewRules)).previewable().
+		get(shoalapi.PathPreviewRules, with(serveResultFor(a.Stacks, Stacks.PreviewRules))).previewable().
 			describe("getPreviewSettings", "Returns the settings for a stack's [previews](../guides/previews.md)").
 			returns(cluster.PreviewSpec{}),
 		post(shoalapi.PathPreviewRules, with(a.setPreviewRules)).onLeader().previewable().
@@ -32,27 +32,19 @@ func (a *api) previewRoutes() []route {
 		del(shoalapi.PathPreviewRules, with(a.removePreviewRules)).onLeader().previewable().
 			describe("removePreviewSettings", "Removes a stack's previews and their settings").
 			returns(struct{}{}),
-		get(shoalapi.PathPreviews, with(a.listPreviews)).previewable().
+		get(shoalapi.PathPreviews, with(serveResult(a.Stacks, Stacks.Previews))).previewable().
 			describe("listPreviews", "Lists the previews").
 			returns([]shoalapi.Preview{}),
-		post(shoalapi.PathPreviews, with(a.openPreview)).onLeader().previewable().
+		post(shoalapi.PathPreviews, with(serveRequest(a.Stacks, Stacks.OpenPreview))).onLeader().previewable().
 			describe("openPreview", "Creates or renews a preview").
 			takes(shoalapi.PreviewRequest{}).returns(shoalapi.Preview{}),
-		get(shoalapi.PathPreview, with(a.inspectPreview)).previewable().
+		get(shoalapi.PathPreview, with(serveResultFor(a.Stacks, Stacks.Preview))).previewable().
 			describe("getPreview", "Returns a preview by the name of its own stack").
 			returns(shoalapi.Preview{}),
 		del(shoalapi.PathPreview, with(a.endPreview)).onLeader().previewable().
 			describe("removePreview", "Removes a preview").
 			returns(struct{}{}),
 	}
-}
-
-func (a *api) inspectPreviewRules(c *call) error {
-	spec, err := a.Stacks.PreviewRules(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, spec)
 }
 
 func (a *api) setPreviewRules(c *call) error {
@@ -72,35 +64,6 @@ func (a *api) removePreviewRules(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
-func (a *api) listPreviews(c *call) error {
-	all, err := a.Stacks.Previews(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, all)
-}
-
-func (a *api) openPreview(c *call) error {
-	var r shoalapi.PreviewRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	p, err := a.Stacks.OpenPreview(c.Context(), r)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, p)
-}
-
-func (a *api) inspectPreview(c *call) error {
-	p, err := a.Stacks.Preview(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, p)
 }
 
 func (a *api) endPreview(c *call) error {

@@ -27,7 +27,7 @@ type Logins interface {
 func (a *api) registryLoginRoutes() []route {
 	with := requireBackend(a.Logins != nil, "registry logins")
 	return []route{
-		get(shoalapi.PathRegistryLogins, with(a.listRegistryLogins)).
+		get(shoalapi.PathRegistryLogins, with(serveResult(a.Logins, Logins.RegistryLogins))).
 			describe("listRegistryCredentials", "Lists the registry credentials, without their passwords").
 			returns([]shoalapi.RegistryLogin{}),
 		post(shoalapi.PathRegistryLogins, with(a.putRegistryLogin)).onLeader().previewable().
@@ -41,14 +41,6 @@ func (a *api) registryLoginRoutes() []route {
 			).
 			returns(shoalapi.RegistryLogin{}),
 	}
-}
-
-func (a *api) listRegistryLogins(c *call) error {
-	all, err := a.Logins.RegistryLogins(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, all)
 }
 
 func (a *api) putRegistryLogin(c *call) error {

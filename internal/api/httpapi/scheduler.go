@@ -25,36 +25,20 @@ type Scheduler interface {
 func (a *api) schedulerRoutes() []route {
 	with := requireBackend(a.Scheduler != nil, "services")
 	return []route{
-		get(shoalapi.PathServiceExplain, with(a.explainService)).
+		get(shoalapi.PathServiceExplain, with(serveResultFor(a.Scheduler, Scheduler.Explain))).
 			describe("explainService",
 				"Returns a service's diagnosis. Says where the next task would go, and why tasks wait or fail").
 			returns(cluster.Explanation{}),
 		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader().previewable().
 			describe("rebalanceService", "Starts to spread a service's tasks evenly"),
-		get(shoalapi.PathServiceAutoscale, with(a.inspectAutoscale)).onLeader().
+		get(shoalapi.PathServiceAutoscale, with(serveResultFor(a.Scheduler, Scheduler.Autoscale))).onLeader().
 			describe("getAutoscaling", "Returns the autoscaler's targets and decisions").
 			returns(shoalapi.ServiceScale{}),
-		get(shoalapi.PathServiceCanary, with(a.inspectCanaries)).onLeader().
+		get(shoalapi.PathServiceCanary, with(serveResultFor(a.Scheduler, Scheduler.CanaryProgress))).onLeader().
 			describe("getCanaryProgress",
 				"Returns the canaries' counts and time, or `null` without an update that has canaries").
 			returns(&cluster.CanaryProgress{}),
 	}
-}
-
-func (a *api) inspectAutoscale(c *call) error {
-	s, err := a.Scheduler.Autoscale(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, s)
-}
-
-func (a *api) explainService(c *call) error {
-	e, err := a.Scheduler.Explain(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, e)
 }
 
 func (a *api) rebalanceService(c *call) error {

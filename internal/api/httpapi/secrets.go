@@ -10,9 +10,9 @@ import (
 
 func (a *api) secretRoutes() []route {
 	return []route{
-		get("/secrets", a.withControl(a.listSecrets)).previewable(),
+		get("/secrets", a.withControl(serveList(a.Control, Control.Secrets))).previewable(),
 		post("/secrets/create", a.withControl(a.createSecret)).onLeader().previewable(),
-		get("/secrets/{id}", a.withControl(a.inspectSecret)).previewable(),
+		get("/secrets/{id}", a.withControl(serveResultFor(a.Control, Control.Secret))).previewable(),
 		del("/secrets/{id}", a.withControl(a.removeSecret)).onLeader().previewable(),
 		post("/secrets/{id}/update", a.withControl(a.updateSecret)).onLeader().previewable(),
 		post(shoalapi.PathSecretRotate, a.withControl(a.rotateSecret)).onLeader().previewable().
@@ -26,20 +26,6 @@ func (a *api) secretRoutes() []route {
 
 // minTemplatingVersion is the minor API version that added templating to secrets and configs.
 const minTemplatingVersion = 37
-
-func (a *api) listSecrets(c *call) error {
-	filters, err := c.filters()
-	if err != nil {
-		return err
-	}
-
-	secrets, err := a.Control.Secrets(c.Context(), filters)
-	if err != nil {
-		return err
-	}
-
-	return c.writeJSONList(elements(secrets))
-}
 
 func (a *api) createSecret(c *call) error {
 	var spec swarm.SecretSpec
@@ -56,14 +42,6 @@ func (a *api) createSecret(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusCreated, swarm.SecretCreateResponse{ID: id})
-}
-
-func (a *api) inspectSecret(c *call) error {
-	s, err := a.Control.Secret(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, s)
 }
 
 func (a *api) removeSecret(c *call) error {

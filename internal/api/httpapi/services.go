@@ -18,7 +18,7 @@ func (a *api) serviceRoutes() []route {
 		del("/services/{id}", a.withControl(a.removeService)).onLeader().previewable(),
 		post("/services/{id}/update", a.withControl(a.updateService)).onLeader().previewable(),
 		get("/services/{id}/logs", a.serviceLogs).noTimeout(),
-		get(shoalapi.PathServiceSteps, a.withControl(a.inspectSteps)).previewable().
+		get(shoalapi.PathServiceSteps, a.withControl(serveResultFor(a.Control, Control.ServiceSteps))).previewable().
 			describe("getServiceHooks",
 				"Returns a service's latest `pre_start` hooks with their tasks and results. Also says whether the "+
 					"service is waiting for hooks, and of which dependencies").
@@ -78,14 +78,6 @@ func (c *call) causeOfReturn() transition.Cause {
 		return transition.StackRollback
 	}
 	return transition.Forward
-}
-
-func (a *api) inspectSteps(c *call) error {
-	steps, err := a.Control.ServiceSteps(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, steps)
 }
 
 func (a *api) createService(c *call) error {

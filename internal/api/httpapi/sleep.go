@@ -17,7 +17,7 @@ type Sleep interface {
 func (a *api) sleepRoutes() []route {
 	with := requireBackend(a.Stacks != nil, "stacks")
 	return []route{
-		get(shoalapi.PathStackSleep, with(a.inspectSleep)).onLeader().
+		get(shoalapi.PathStackSleep, with(serveResultFor(a.Stacks, Stacks.StackSleep))).onLeader().
 			describe("getStackSleep",
 				"Returns whether a stack is [asleep](../guides/scaling.md#sleep-scale-to-zero), or why it is not").
 			returns(shoalapi.StackSleep{}),
@@ -29,14 +29,6 @@ func (a *api) sleepRoutes() []route {
 			query(boolParam("force", "Does not wait for free memory")).
 			returns(struct{}{}),
 	}
-}
-
-func (a *api) inspectSleep(c *call) error {
-	state, err := a.Stacks.StackSleep(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, state)
 }
 
 func (a *api) putStackToSleep(c *call) error {

@@ -57,17 +57,20 @@ func (a *api) stackRoutes() []route {
 			describe("listVerdicts", "Lists for each service what it should be doing, and whether it does").
 			query(textParam("stack", "Lists only the services of this stack")).
 			returns([]shoalapi.Verdict{}),
-		post(shoalapi.PathStackRevisions, with(a.forThisRelease(a.submitStack))).onLeader().previewable().
+		post(shoalapi.PathStackRevisions, with(a.forThisRelease(serveRequestFor(a.Stacks, Stacks.SubmitStack)))).
+			onLeader().previewable().
 			describe("submitRevision", "Accepts or refuses a revision as a whole, and begins its rollout").
 			takes(shoalapi.Submission{}).returns(shoalapi.Submitted{}),
-		post(shoalapi.PathStackRollback, with(a.forThisRelease(a.rollBackStack))).onLeader().previewable().
+		post(shoalapi.PathStackRollback, with(a.forThisRelease(serveRequestFor(a.Stacks, Stacks.RollBackStack)))).
+			onLeader().previewable().
 			describe("rollBackStack", "Deploys an earlier revision").
 			takes(shoalapi.Rollback{}).returns(shoalapi.Submitted{}),
-		post(shoalapi.PathStackRestore, with(a.forThisRelease(a.restoreStack))).onLeader().previewable().
+		post(shoalapi.PathStackRestore, with(a.forThisRelease(serveRequestFor(a.Stacks, Stacks.RestoreStack)))).
+			onLeader().previewable().
 			withTimeout(stackRestoreTimeout).
 			describe("restoreStack", "Plans or begins the return of a stack's services and volumes to a restore point").
 			takes(shoalapi.StackRestore{}).returns(shoalapi.StackRestorePlan{}),
-		post(shoalapi.PathStackOperations, with(a.operateStack)).onLeader().previewable().
+		post(shoalapi.PathStackOperations, with(serveRequestFor(a.Stacks, Stacks.Operate))).onLeader().previewable().
 			describe("operateStack", "Plans or begins the start, stop, restart or removal of a stack or of its services").
 			takes(shoalapi.OperationRequest{}).returns(shoalapi.OperationPlan{}),
 		get(shoalapi.PathStackOperations, with(a.awaitOperation)).onLeader().
@@ -78,11 +81,12 @@ func (a *api) stackRoutes() []route {
 		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().
 			describe("protectStack", "Turns the protection of a stack on or off").
 			takes(shoalapi.Protection{}).returns(struct{}{}),
-		post(shoalapi.PathStackMaintenance, with(a.setStackMaintenance)).onLeader().previewable().
+		post(shoalapi.PathStackMaintenance, with(serveRequestFor(a.Stacks, Stacks.SetStackMaintenance))).
+			onLeader().previewable().
 			describe("setStackMaintenance", "Begins or ends the maintenance of a stack's routes").
 			takes(shoalapi.StackMaintenanceRequest{}).returns(shoalapi.StackMaintenance{}),
 
-		post(shoalapi.PathUnlock, with(a.unlock)).onLeader().previewable().
+		post(shoalapi.PathUnlock, with(serveRequest(a.Stacks, Stacks.Unlock))).onLeader().previewable().
 			describe("unlock", "Lets locked addresses be served without their checks").
 			takes(shoalapi.UnlockRequest{}).returns(shoalapi.Unlocked{}),
 		get(shoalapi.PathRestrictions, with(a.listKeptRestrictions)).previewable().
@@ -120,32 +124,6 @@ func (a *api) listVerdicts(c *call) error {
 	return c.writeJSON(http.StatusOK, verdicts)
 }
 
-func (a *api) submitStack(c *call) error {
-	var r shoalapi.Submission
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	submitted, err := a.Stacks.SubmitStack(c.Context(), c.pathParam, r)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, submitted)
-}
-
-func (a *api) operateStack(c *call) error {
-	var r shoalapi.OperationRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	plan, err := a.Stacks.Operate(c.Context(), c.pathParam, r)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, plan)
-}
-
 func (a *api) awaitOperation(c *call) error {
 	made, err := strconv.Atoi(cmp.Or(c.query.Get("made"), "-1"))
 	if err != nil || c.query.Get("operation") == "" {
@@ -169,58 +147,6 @@ func (a *api) protectStack(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
-func (a *api) unlock(c *call) error {
-	var r shoalapi.UnlockRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	out, err := a.Stacks.Unlock(c.Context(), r)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, out)
-}
-
-func (a *api) setStackMaintenance(c *call) error {
-	var r shoalapi.StackMaintenanceRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	state, err := a.Stacks.SetStackMaintenance(c.Context(), c.pathParam, r)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, state)
-}
-
-func (a *api) rollBackStack(c *call) error {
-	var r shoalapi.Rollback
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	submitted, err := a.Stacks.RollBackStack(c.Context(), c.pathParam, r)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, submitted)
-}
-
-func (a *api) restoreStack(c *call) error {
-	var r shoalapi.StackRestore
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	plan, err := a.Stacks.RestoreStack(c.Context(), c.pathParam, r)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, plan)
 }
 
 func (a *api) listKeptRestrictions(c *call) error {

@@ -9,12 +9,13 @@ import (
 func (a *api) swarmRoutes() []route {
 	with := requireBackend(a.Swarm != nil, "swarms")
 	return []route{
-		post("/swarm/init", with(a.initSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
+		post("/swarm/init", with(serveRequest(a.Swarm, Swarm.Init))).
+			onThisNode().previewable().withTimeout(membershipTimeout),
 		post("/swarm/join", with(a.joinSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
 		post("/swarm/leave", with(a.leaveSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
 		post("/swarm/unlock", with(a.unlockSwarm)).onThisNode().withTimeout(membershipTimeout),
 		get("/swarm/unlockkey", a.withControl(a.unlockKey)).previewable(),
-		get("/swarm", a.withControl(a.inspectSwarm)).previewable(),
+		get("/swarm", a.withControl(serveResult(a.Control, Control.Swarm))).previewable(),
 		post("/swarm/update", a.withControl(a.updateSwarm)).onLeader().previewable(),
 	}
 }
@@ -27,20 +28,6 @@ func (a *api) withControl(h handlerFunc) handlerFunc {
 		}
 		return h(c)
 	}
-}
-
-func (a *api) initSwarm(c *call) error {
-	var r swarm.InitRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-
-	id, err := a.Swarm.Init(c.Context(), r)
-	if err != nil {
-		return err
-	}
-
-	return c.writeJSON(http.StatusOK, id)
 }
 
 func (a *api) joinSwarm(c *call) error {
@@ -69,14 +56,6 @@ func (a *api) unlockKey(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, swarm.UnlockKeyResponse{UnlockKey: key})
-}
-
-func (a *api) inspectSwarm(c *call) error {
-	s, err := a.Control.Swarm(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, s)
 }
 
 func (a *api) updateSwarm(c *call) error {

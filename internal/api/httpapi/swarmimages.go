@@ -36,7 +36,7 @@ func (a *api) swarmImageRoutes() []route {
 			describe("listImages", "Lists the swarm's images, with their copies and users").
 			query(textParam("stack", "Selects the images of one stack")).
 			returns([]shoalapi.SwarmImage{}),
-		post(shoalapi.PathImages, with(a.addSwarmImage)).onLeader().previewable().
+		post(shoalapi.PathImages, with(serveRequest(a.SwarmImages, SwarmImages.AddImage))).onLeader().previewable().
 			describe("addImage", "Adds an image whose parts are on nodes to the swarm's images").
 			takes(shoalapi.AddImage{}).returns(shoalapi.SwarmImage{}),
 
@@ -75,19 +75,6 @@ func (a *api) listSwarmImages(c *call) error {
 		return err
 	}
 	return c.writeJSONList(elements(images))
-}
-
-func (a *api) addSwarmImage(c *call) error {
-	var req shoalapi.AddImage
-	if err := c.readJSON(&req); err != nil {
-		return err
-	}
-
-	image, err := a.SwarmImages.AddImage(c.Context(), req)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, image)
 }
 
 func (a *api) listBuilders(c *call) error {

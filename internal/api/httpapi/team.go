@@ -88,7 +88,7 @@ func (a *api) teamRoutes() []route {
 			describe("setSecondFactorPolicy", "Sets whether every user with a password needs a second factor").
 			takes(cluster.SecondFactorPolicy{}),
 
-		get(shoalapi.PathTokens, with(a.listTokens)).previewable().
+		get(shoalapi.PathTokens, with(serveResult(a.Team, Team.Tokens))).previewable().
 			describe("listTokens", "Lists [the API tokens](../guides/team.md#api-tokens)").
 			returns([]cluster.TokenStatus{}),
 		post(shoalapi.PathTokens, with(changeTeam(a, Team.CreateToken))).onLeader().previewable().

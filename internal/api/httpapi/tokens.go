@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
 )
@@ -11,15 +10,6 @@ type teamTokens interface {
 	Tokens(ctx context.Context) ([]cluster.TokenStatus, error)
 	CreateToken(ctx context.Context, r cluster.TokenRequest) error
 	RemoveToken(ctx context.Context, name string) error
-}
-
-func (a *api) listTokens(c *call) error {
-	tokens, err := a.Team.Tokens(c.Context())
-	if err != nil {
-		return err
-	}
-
-	return c.writeJSON(http.StatusOK, tokens)
 }
 
 func (a *api) removeToken(c *call) error {

@@ -27,10 +27,11 @@ func (a *api) upgradeRoutes() []route {
 					"if a change of a stack would finish an upgrade").
 			query(intParam("needs", "The level to check, by default the newest")).
 			returns(shoalapi.LevelCheck{}),
-		post(shoalapi.PathFinishUpgrade, with(a.finishUpgrade)).onLeader().previewable().
+		post(shoalapi.PathFinishUpgrade, with(serveResult(a.Upgrades, Upgrades.FinishUpgrade))).
+			onLeader().previewable().
 			describe("finishUpgrade", "Finishes an upgrade, which rules out a downgrade").
 			returns(shoalapi.FinishedUpgrade{}),
-		get(shoalapi.PathSwarmEncryption, with(a.swarmEncryption)).previewable().
+		get(shoalapi.PathSwarmEncryption, with(serveResult(a.Upgrades, Upgrades.Encryption))).previewable().
 			describe("getEncryption",
 				"Returns the state of network encryption. Lists the unencrypted networks, the public nodes, and the "+
 					"progress or failures of a change that the label `shoal.encrypt` started").
@@ -52,14 +53,6 @@ func (a *api) checkLevel(c *call) error {
 	return c.writeJSON(http.StatusOK, check)
 }
 
-func (a *api) finishUpgrade(c *call) error {
-	finished, err := a.Upgrades.FinishUpgrade(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, finished)
-}
-
 // forThisRelease wraps the handler of a change of a stack. A client of another release reads files by other rules,
 // and would not send what this release expects.
 func (a *api) forThisRelease(next handlerFunc) handlerFunc {
@@ -69,14 +62,6 @@ func (a *api) forThisRelease(next handlerFunc) handlerFunc {
 		}
 		return next(c)
 	}
-}
-
-func (a *api) swarmEncryption(c *call) error {
-	e, err := a.Upgrades.Encryption(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, e)
 }
 
 func (a *api) refuseClient() error {

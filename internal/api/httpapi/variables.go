@@ -22,7 +22,7 @@ func (a *api) variableRoutes() []route {
 	with := requireBackend(a.Stacks != nil, "stacks")
 	previews := boolParam("previews", "Selects the variables for the stack's previews")
 	return []route{
-		get(shoalapi.PathVariableSets, with(a.listVariableSets)).
+		get(shoalapi.PathVariableSets, with(serveResult(a.Stacks, Stacks.VariableSets))).
 			describe("listVariableSets", "Lists the stacks for which the swarm stores variables, also removed ones").
 			returns([]shoalapi.VariableSetSummary{}),
 		get(shoalapi.PathStackVariables, with(a.listVariables)).previewable().
@@ -36,14 +36,6 @@ func (a *api) variableRoutes() []route {
 			describe("removeVariables", "Deletes all variables and generated secrets of a removed stack").
 			query(previews).returns(struct{}{}),
 	}
-}
-
-func (a *api) listVariableSets(c *call) error {
-	sets, err := a.Stacks.VariableSets(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, sets)
 }
 
 func (a *api) listVariables(c *call) error {

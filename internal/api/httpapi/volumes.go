@@ -12,7 +12,7 @@ func (a *api) volumeRoutes() []route {
 		get("/volumes", with(a.listVolumes)),
 		post("/volumes/create", with(a.createVolume)).onThisNode(),
 		post("/volumes/prune", with(a.pruneVolumes)).onThisNode().noTimeout(),
-		get("/volumes/{name*}", with(a.inspectVolume)),
+		get("/volumes/{name*}", with(serveResultFor(a.Volumes, Volumes.InspectVolume))),
 		del("/volumes/{name*}", with(a.removeVolume)).onThisNode(),
 	}
 }
@@ -43,14 +43,6 @@ func (a *api) createVolume(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusCreated, v)
-}
-
-func (a *api) inspectVolume(c *call) error {
-	v, err := a.Volumes.InspectVolume(c.Context(), c.pathParam)
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, v)
 }
 
 func (a *api) removeVolume(c *call) error {
