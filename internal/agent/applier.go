@@ -75,10 +75,7 @@ func (n *networkApplier) setDesired(d network.Desired, changed, newEpoch bool) {
 		n.status.applied = 0
 	}
 
-	select {
-	case n.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(n.wake)
 }
 
 // watchStatus returns the current status and a channel that is closed when it changes.
@@ -149,10 +146,7 @@ func (n *networkApplier) run(ctx context.Context, log *slog.Logger) error {
 
 		if err == nil {
 			if dirty || !slices.Equal(busy, before.busyTasks) {
-				select {
-				case n.kernelUpdated <- struct{}{}:
-				default:
-				}
+				wait.Wake(n.kernelUpdated)
 			}
 
 			backoff.Reset()
@@ -206,10 +200,7 @@ func (n *networkApplier) avoidNodes(unreachable map[string]bool) bool {
 
 	n.unreachable = unreachable
 	n.dirty = true
-	select {
-	case n.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(n.wake)
 
 	return true
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // A task whose container a user has paused stays running, and has a finding that says so. The freeze for a volume's
@@ -11,10 +12,7 @@ import (
 
 // notifyPaused tells the task's monitor that the container may have been paused or unpaused.
 func (r *runner) notifyPaused() {
-	select {
-	case r.pauseChanged <- struct{}{}:
-	default:
-	}
+	wait.Wake(r.pauseChanged)
 }
 
 // readPause asks the engine whether the container is paused.

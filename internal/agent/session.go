@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
 )
@@ -68,9 +69,7 @@ func (a *Agent) runSessions(ctx context.Context) error {
 		}
 
 		a.log.Info("no session with a manager", "reason", err, "again", delay.Round(time.Millisecond))
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, delay) != nil {
 			return nil
 		}
 	}

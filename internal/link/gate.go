@@ -73,9 +73,7 @@ func (g *handshakeGate) run(ctx context.Context, isStarting func() bool) {
 				continue
 			}
 
-			select {
-			case <-time.After(startingPause):
-			case <-ctx.Done():
+			if wait.Sleep(ctx, startingPause) != nil {
 				return
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/link/protocol"
@@ -173,9 +174,7 @@ func (n *localNode) requestMembership(
 			return nil, nil, err
 		}
 
-		select {
-		case <-time.After(joinRetryInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, joinRetryInterval) != nil {
 			return nil, nil, err
 		}
 	}

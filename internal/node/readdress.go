@@ -11,6 +11,7 @@ import (
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/node/hostaddr"
 )
 
@@ -45,10 +46,7 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 			n.log.Info("will announce this manager's new address later",
 				"node", next.NodeID, "addr", advertise, "error", err)
 		case len(m.manager.Managers()) == 1:
-			select {
-			case <-time.After(addressPropagationDelay):
-			case <-ctx.Done():
-			}
+			_ = wait.Sleep(ctx, addressPropagationDelay)
 		}
 	}
 

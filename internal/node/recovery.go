@@ -180,10 +180,7 @@ func (m *member) watchForSuccessor(ctx context.Context, n *localNode) error {
 		}
 
 		if superseded {
-			select {
-			case <-time.After(roleRetryInterval):
-			case <-ctx.Done():
-			}
+			_ = wait.Sleep(ctx, roleRetryInterval)
 		}
 	}
 

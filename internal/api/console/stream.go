@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/api/console/wire"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -60,9 +61,7 @@ func (st *stream) run(ctx context.Context, out *frameWriter) {
 		}
 
 		// All streams wake at the same moment, so that they share an observation.
-		select {
-		case <-time.After(frameInterval - time.Duration(time.Now().UnixNano())%frameInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, frameInterval-time.Duration(time.Now().UnixNano())%frameInterval) != nil {
 			return
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
@@ -178,9 +179,7 @@ func findCanaries(snap *store.Snapshot, svc *cluster.Service, r *Round) (s canar
 		}
 
 		s.running++
-		if t.RunningAt.After(s.lastStart) {
-			s.lastStart = t.RunningAt
-		}
+		s.lastStart = order.Latest(s.lastStart, t.RunningAt)
 	}
 	return s
 }

@@ -331,9 +331,7 @@ func (s *Server) runLivenessReports(ctx context.Context) error {
 		case <-wait.Tick(livenessReportInterval):
 		case <-s.liveness.wake:
 			// Batch the changes of many nodes into one report.
-			select {
-			case <-time.After(livenessBatchDelay):
-			case <-ctx.Done():
+			if wait.Sleep(ctx, livenessBatchDelay) != nil {
 				return nil
 			}
 		case <-ctx.Done():

@@ -198,9 +198,7 @@ func (s *Server) reportFacts(ctx context.Context, node string, f *protocol.Facts
 			return
 		}
 
-		select {
-		case <-time.After(factsRetryInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, factsRetryInterval) != nil {
 			return
 		}
 	}

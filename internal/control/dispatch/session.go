@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/migrate"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
 )
@@ -106,10 +107,7 @@ func (sess *session) markDirtyLocked(taskID string) {
 
 // notify wakes the session's goroutine.
 func (sess *session) notify() {
-	select {
-	case sess.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(sess.wake)
 }
 
 func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {

@@ -147,9 +147,7 @@ func (s *Server) runViews(ctx context.Context) error {
 			continue
 		}
 
-		select {
-		case <-time.After(gap):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, gap) != nil {
 			return nil
 		}
 	}
@@ -413,10 +411,7 @@ func (s *Server) waitView(ctx context.Context, version uint64) error {
 			return nil
 		}
 
-		select {
-		case s.refreshView <- struct{}{}:
-		default:
-		}
+		wait.Wake(s.refreshView)
 
 		select {
 		case <-next:

@@ -188,14 +188,10 @@ func (f fence) backedUpVolumes(spec *swarm.ServiceSpec) (names []string) {
 	return names
 }
 
-func portsOf(spec *swarm.ServiceSpec) []swarm.PortConfig {
-	return cmp.Or(spec.EndpointSpec, &swarm.EndpointSpec{}).Ports
-}
-
 func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
-	for _, p := range portsOf(spec) {
+	for _, p := range cluster.PortsOf(spec) {
 		same := func(o swarm.PortConfig) bool { return o.PublishedPort == p.PublishedPort && o.Protocol == p.Protocol }
-		if p.PublishedPort == 0 || slices.ContainsFunc(portsOf(old), same) {
+		if p.PublishedPort == 0 || slices.ContainsFunc(cluster.PortsOf(old), same) {
 			continue
 		}
 
@@ -206,7 +202,7 @@ func (f fence) checkPorts(old, spec *swarm.ServiceSpec) error {
 			return fmt.Errorf("port %d, which a policy gives to other stacks", p.PublishedPort)
 		}
 		for other := range f.otherServices {
-			if slices.ContainsFunc(portsOf(&other.Spec), same) {
+			if slices.ContainsFunc(cluster.PortsOf(&other.Spec), same) {
 				return fmt.Errorf("port %d, which another stack publishes", p.PublishedPort)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/edge/dnszone"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -46,9 +47,7 @@ func (h *helper) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 			return conn, nil
 		}
 
-		select {
-		case <-time.After(connectInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, connectInterval) != nil {
 			return nil, errors.New("it is not running; see the daemon's log")
 		}
 	}

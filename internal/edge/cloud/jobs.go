@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // jobTimeout bounds one run of a job.
@@ -31,9 +33,7 @@ func (j *Jobs) Repeat(ctx context.Context, name string, pause time.Duration, run
 		}
 
 		j.Report(name, err)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pause) != nil {
 			return
 		}
 	}

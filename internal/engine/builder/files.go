@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -191,10 +192,7 @@ func (t *transfer) receiveRequests() error {
 
 func (t *transfer) sendContents() error {
 	for i := range t.asked {
-		select {
-		case t.shrunk <- struct{}{}:
-		default:
-		}
+		wait.Wake(t.shrunk)
 
 		if err := t.sendContent(i); err != nil {
 			return fmt.Errorf("receive %s from the client: %w", t.files[i].Path, err)

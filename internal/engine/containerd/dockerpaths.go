@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine/containerd/mountns"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/engine/volume"
 	"shoal.dev/shoal/internal/lib/dockersocket"
 )
 
@@ -51,16 +52,7 @@ func (e *Engine) resolveBindSource(source string) string {
 
 // checkContainerdBinds refuses a bind of containerd's socket where there is none. It would become an empty directory.
 func checkContainerdBinds(h *container.HostConfig) error {
-	var sources []string
-	for _, bind := range h.Binds {
-		source, _, _ := strings.Cut(bind, ":")
-		sources = append(sources, source)
-	}
-	for _, m := range h.Mounts {
-		sources = append(sources, m.Source)
-	}
-
-	for _, source := range sources {
+	for _, source := range volume.NamedSources(h) {
 		if filepath.IsAbs(source) && strings.HasSuffix(source, "/containerd/containerd.sock") && !exists(source) {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "cannot bind %s: Shoal serves no socket of containerd; "+
 				"remove the mount, and have the tool use /var/run/docker.sock", source)

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/volume"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // VolumeStore returns the store of the host's volumes.
@@ -115,9 +116,7 @@ func (e *Engine) waitForLeases(ctx context.Context, c *ledger.Container) {
 	}
 
 	for slices.ContainsFunc(c.Mounts, lapsed) {
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, time.Second) != nil {
 			return
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/health"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // probeShutdownTimeout is how long shutdown waits for killed health probes.
@@ -262,10 +263,8 @@ func (e *Engine) findProbe(ctx context.Context, id, execID string) int {
 			return int(state.Pid)
 		}
 
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, probeLookupInterval) != nil {
 			return 0
-		case <-time.After(probeLookupInterval):
 		}
 	}
 

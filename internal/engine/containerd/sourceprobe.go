@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // sourceProbeTimeout is how long the source of a mount may take to respond. It allows for automounts and sleeping disks.
@@ -81,12 +82,7 @@ func (p *sourceProbe) wait(ctx context.Context) bool {
 	case <-ctx.Done():
 	}
 
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
+	return wait.IsClosed(p.done)
 }
 
 // check waits until path responds, whether it exists or not. It fails at once while an earlier check is overdue.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // subscriber queues events for one consumer, so that a slow consumer blocks no other.
@@ -143,10 +144,7 @@ func (l *Ledger) emit(e engine.Event) {
 		}
 		s.mu.Unlock()
 
-		select {
-		case s.wake <- struct{}{}:
-		default:
-		}
+		wait.Wake(s.wake)
 	}
 }
 

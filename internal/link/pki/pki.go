@@ -22,6 +22,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 const (
@@ -145,7 +146,7 @@ func Sign(a *cluster.Authority, csrPEM []byte, node Peer, validity time.Duration
 		return nil, err
 	}
 
-	notBefore := later(now.Add(-backdate), root.NotBefore)
+	notBefore := order.Latest(now.Add(-backdate), root.NotBefore)
 	notAfter := earlier(now.Add(validity), root.NotAfter)
 	if a.Next != nil { // during a rotation, peers verify it against the old root
 		trusted, err := parseRoot(a.Cert)
@@ -153,7 +154,7 @@ func Sign(a *cluster.Authority, csrPEM []byte, node Peer, validity time.Duration
 			return nil, err
 		}
 
-		notBefore = later(notBefore, trusted.NotBefore)
+		notBefore = order.Latest(notBefore, trusted.NotBefore)
 		notAfter = earlier(notAfter, trusted.NotAfter)
 	}
 

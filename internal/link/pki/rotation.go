@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // minRootValidity is the remaining lifetime that a user-supplied root needs, as in Docker (swarmkit
@@ -147,7 +148,7 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 		RawSubject:            next.RawSubject,
 		SubjectKeyId:          next.SubjectKeyId,
 		AuthorityKeyId:        root.SubjectKeyId,
-		NotBefore:             later(root.NotBefore, next.NotBefore),
+		NotBefore:             order.Latest(root.NotBefore, next.NotBefore),
 		NotAfter:              earlier(root.NotAfter, next.NotAfter),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
@@ -310,13 +311,6 @@ func verificationTime(c *x509.Certificate, now time.Time) (at time.Time, ok bool
 func ValidAt(id *Identity, now time.Time) error {
 	_, err := VerifyPeer(id.chain, id.Roots, now)
 	return err
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 const (
@@ -234,9 +235,7 @@ func (m *merger) skipInheritedLines(s *source) {
 	if newest, ok := m.newest[s.task.Files.From]; ok {
 		since = newest.Add(time.Nanosecond)
 	}
-	if since.After(s.opts.Since) {
-		s.opts.Since = since
-	}
+	s.opts.Since = order.Latest(s.opts.Since, since)
 }
 
 func (m *merger) handleEvent(event sourceEvent) {

@@ -76,10 +76,8 @@ func (t *tail) run(ctx context.Context, q *logquery.Query, missing []logquery.Mi
 			delete(followed, id)
 		}
 
-		select {
-		case <-time.After(nodePollInterval):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, nodePollInterval); err != nil {
+			return err
 		}
 	}
 }

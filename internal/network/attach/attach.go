@@ -125,14 +125,7 @@ func (s *Sandboxes) SetAttachments(list []cluster.Attachment) {
 		}
 	}
 
-	s.wakeReleaser()
-}
-
-func (s *Sandboxes) wakeReleaser() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	wait.Wake(s.wake)
 }
 
 // Run releases unused attachments until ctx is done.
@@ -384,7 +377,7 @@ func (s *Sandboxes) setBusy(id string, busy bool) {
 	}
 
 	delete(s.busy, id)
-	s.wakeReleaser()
+	wait.Wake(s.wake)
 }
 
 // acquireAttachment returns the container's existing attachment to a swarm network, or requests a new one. networkID
@@ -439,9 +432,7 @@ func (s *Sandboxes) acquireAttachment(
 			return nil, attachError(r.Network, err.Error())
 		}
 
-		select {
-		case <-time.After(attachRetryInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, attachRetryInterval) != nil {
 			return nil, attachError(r.Network, fmt.Sprintf("%s: %s", timeoutError(ctx), err))
 		}
 	}
@@ -490,9 +481,7 @@ func (s *Sandboxes) attachWhenReady(
 			}
 		}
 
-		select {
-		case <-time.After(networkPollInterval):
-		case <-waitCtx.Done():
+		if wait.Sleep(waitCtx, networkPollInterval) != nil {
 			return engine.Sandbox{}, timeoutError(waitCtx)
 		}
 	}
@@ -501,12 +490,7 @@ func (s *Sandboxes) attachWhenReady(
 // hasSwarm reports whether the node has restored its membership. Before that the engine only adopts running
 // containers, and no network will arrive that is worth waiting for.
 func (s *Sandboxes) hasSwarm() bool {
-	select {
-	case <-s.ready:
-		return true
-	default:
-		return false
-	}
+	return wait.IsClosed(s.ready)
 }
 
 // withEgress adds the default bridge if the container has no other route to the outside, since an overlay network

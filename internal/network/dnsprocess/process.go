@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // silenceSeconds is how long a server may take to respond before it is killed.
@@ -117,7 +119,7 @@ func (p *serverProcess) readReplies(onCatchUp func(catchUp)) {
 			onCatchUp(*r.CatchUp)
 		} else {
 			p.needsSuccessor.Store(r.NeedsSuccessor)
-			signalOnce(p.acks)
+			wait.Wake(p.acks)
 		}
 	}
 }
@@ -137,14 +139,6 @@ func (p *serverProcess) apply(u update) error {
 	case <-p.ended:
 		p.kill()
 		return errServerEnded
-	}
-}
-
-// signalOnce fills c, which has a capacity of 1.
-func signalOnce(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 

@@ -125,7 +125,7 @@ func (s *Supervisor) greet(p *serverProcess) (update, error) {
 
 	s.background.Go(func() {
 		p.readReplies(func(c catchUp) { s.background.Go(func() { s.answerCatchUp(c) }) })
-		signalOnce(s.wake)
+		wait.Wake(s.wake)
 	})
 	return state, nil
 }
@@ -224,7 +224,7 @@ func (s *Supervisor) startServer() error {
 // their sockets, and the new server gets the changes before it reads them.
 func (s *Supervisor) Flush() {
 	if !s.sendChanges() {
-		signalOnce(s.wake)
+		wait.Wake(s.wake)
 	}
 }
 

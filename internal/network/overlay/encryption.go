@@ -19,6 +19,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/netns"
 	"shoal.dev/shoal/internal/network/overhead"
@@ -285,10 +286,7 @@ func (k *Kernel) ensureEncryption(ctx context.Context, peers []network.Peer, way
 	}
 
 	if len(changed) > 0 {
-		select {
-		case enc.changed <- struct{}{}:
-		default: // already signaled
-		}
+		wait.Wake(enc.changed)
 	}
 
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
@@ -330,9 +328,7 @@ func (k *Kernel) retryHandshakes(ctx context.Context) {
 			}
 		}
 
-		select {
-		case <-time.After(handshakeRetryInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, handshakeRetryInterval) != nil {
 			return
 		}
 

@@ -62,10 +62,7 @@ func (p *pulser) setTargets(targets []pulseTarget) {
 
 	if len(p.targets) == 0 && len(targets) > 0 {
 		p.answeredAt = map[string]time.Time{}
-		select {
-		case p.wake <- struct{}{}:
-		default: // already signaled
-		}
+		wait.Wake(p.wake)
 	}
 	p.targets = targets
 }

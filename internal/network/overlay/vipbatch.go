@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // The pause between two batches grows with the number of sandboxes, as their cost does.
@@ -32,10 +34,7 @@ func (b *vipBatcher) postpone() bool {
 	}
 
 	b.generation.Add(1)
-	select {
-	case b.due <- struct{}{}:
-	default:
-	}
+	wait.Wake(b.due)
 
 	return true
 }
@@ -64,9 +63,7 @@ func (set *sandboxSet) runVIPBatches(ctx context.Context) {
 		set.dns.SetApplied(generation)
 		set.dns.Flush()
 
-		select {
-		case <-time.After(min(time.Duration(len(all))*batchPausePerSandbox, maxBatchPause)):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, min(time.Duration(len(all))*batchPausePerSandbox, maxBatchPause)) != nil {
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -39,9 +40,7 @@ func (f *Follower) startLook(ctx context.Context, snap *store.Snapshot, active [
 	for _, record := range active {
 		s := f.stacks[record.ID]
 		earliest := s.lookedAt.Add(hookInterval)
-		if s.busyUntil.After(earliest) {
-			earliest = s.busyUntil
-		}
+		earliest = order.Latest(earliest, s.busyUntil)
 
 		switch {
 		case s.isLooking:

@@ -166,9 +166,7 @@ func (t *transfer) noteProgress(at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if at.After(t.progressAt) {
-		t.progressAt = at
-	}
+	t.progressAt = order.Latest(t.progressAt, at)
 }
 
 func (t *transfer) lastProgress() time.Time {

@@ -137,9 +137,7 @@ func (m *Manager) whileManager(ctx context.Context) (context.Context, context.Ca
 		defer cancel()
 
 		for m.IsManager(peer) {
-			select {
-			case <-time.After(accessCheckInterval):
-			case <-ctx.Done():
+			if wait.Sleep(ctx, accessCheckInterval) != nil {
 				return
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -154,9 +155,7 @@ func (m *Manager) syncAddress(ctx context.Context) error {
 			}
 		}
 
-		select {
-		case <-time.After(announceRetryInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, announceRetryInterval) != nil {
 			return nil
 		}
 	}

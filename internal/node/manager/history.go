@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/monitor/history"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -208,10 +209,7 @@ func (c *historyCopier) catchUp(ctx context.Context, reached []swarm.Peer, end t
 
 		if errs != nil && ctx.Err() == nil {
 			c.manager.log.Warn("cannot copy the metrics history", "error", errs, "again", copyBackoff)
-			select {
-			case <-time.After(copyBackoff):
-			case <-ctx.Done():
-			}
+			_ = wait.Sleep(ctx, copyBackoff)
 		}
 		return nil
 	})

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -108,10 +109,7 @@ func (m *Manager) dialLeader(ctx context.Context) (string, *link.Link, error) {
 			return id, l, nil
 		}
 
-		select {
-		case <-time.After(leaderPollInterval):
-		case <-waitCtx.Done():
-		}
+		_ = wait.Sleep(waitCtx, leaderPollInterval)
 
 		if waitCtx.Err() != nil || !m.WaitForLeader(waitCtx, leaderTimeout) {
 			return "", nil, errdefs.ErrUnavailable.WithMessage(

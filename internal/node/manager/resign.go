@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -111,9 +112,7 @@ func (m *Manager) Resign(ctx context.Context) error {
 			return err
 		}
 
-		select {
-		case <-time.After(leaderPollInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, leaderPollInterval) != nil {
 			return errors.Join(err, context.Cause(ctx))
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/usage"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -168,9 +169,7 @@ func (m *Manager) collectUsage(ctx context.Context) error {
 	for {
 		now := m.store.Now().Add(-collectDelay)
 		end := usage.NextRound(now)
-		select {
-		case <-time.After(end.Sub(now)):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, end.Sub(now)) != nil {
 			return nil
 		}
 

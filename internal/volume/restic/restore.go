@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/docker/go-units"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // diskCheckInterval is how often a restore that may not fit looks at the disk.
@@ -120,9 +122,7 @@ func (r *Repository) restoreIntoLessRoom(ctx context.Context, c command, id stri
 // waitUntilFull reports whether the disk became full before ctx ended.
 func waitUntilFull(ctx context.Context, disk Disk) bool {
 	for !disk.IsFull() {
-		select {
-		case <-time.After(diskCheckInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, diskCheckInterval) != nil {
 			return false
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 const (
@@ -111,9 +112,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 			return reconcile.Plan{ReplanAt: env.Now.Add(pollInterval)}
 		}
 
-		if n.CreatedAt.After(since) {
-			since = n.CreatedAt
-		}
+		since = order.Latest(since, n.CreatedAt)
 	}
 
 	deadline := since.Add(HeartbeatTimeout(heartbeatPeriod(snap.Swarm())))

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 const (
@@ -207,9 +208,7 @@ func (b *planBuilder) recordResult() {
 func (b *planBuilder) startDueRun(s *cluster.Schedule) {
 	since, next := b.status.Since, b.status.Next
 	oldest := b.now.Add(-s.Deadline)
-	if since.After(oldest) {
-		oldest = since
-	}
+	oldest = order.Latest(oldest, since)
 
 	at, ok := s.Latest(since, oldest, b.now)
 	if !ok { // all are past the deadline

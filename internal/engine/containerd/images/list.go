@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // imageGroup holds all names of one image. containerd keeps a separate record for each name.
@@ -39,9 +40,7 @@ func (s *Service) groupByID(ctx context.Context) (map[digest.Digest]*imageGroup,
 		}
 
 		group.names = append(group.names, record.Name)
-		if record.CreatedAt.After(group.tagged) {
-			group.tagged = record.CreatedAt
-		}
+		group.tagged = order.Latest(group.tagged, record.CreatedAt)
 	}
 
 	for _, group := range all {

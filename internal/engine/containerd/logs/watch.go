@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // dirWatch signals changes in a directory, coalescing them. As a fallback it also signals once a second.
@@ -47,10 +49,7 @@ func startWatch(fd int) *dirWatch {
 				return
 			}
 
-			select {
-			case w.changed <- struct{}{}:
-			default:
-			}
+			wait.Wake(w.changed)
 		}
 	}()
 	return w

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/lib/logquery"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -40,10 +41,8 @@ func (s *Store) Follow(
 			return err
 		}
 
-		select {
-		case <-time.After(followInterval):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, followInterval); err != nil {
+			return err
 		}
 	}
 }

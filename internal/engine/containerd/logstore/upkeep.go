@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -35,9 +36,7 @@ func (s *Store) Run(ctx context.Context) {
 	u := s.newUpkeep()
 	var warned time.Time
 	for pause := idleInterval; ; {
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, pause) != nil {
 			return
 		}
 
