@@ -30,7 +30,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/containers"
@@ -197,6 +196,7 @@ type Engine struct {
 	fstabPath string // empty for the host's own
 
 	imageAPI
+	ledger.Watcher
 
 	cfg      Config
 	host     *ocispec.Host
@@ -293,6 +293,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 		host:       ocispec.ProbeHost(cfg.Runtime),
 		gcDue:      make(chan struct{}, 1),
 	}
+	e.Watcher = e.ledger
 	e.SetDockerPaths(cfg.TakesDockerPaths)
 	e.hostname, _ = os.Hostname()
 	e.runCtx, e.cancelRun = context.WithCancel(context.WithoutCancel(ctx))
@@ -375,17 +376,6 @@ func (e *Engine) withNamespace(ctx context.Context) context.Context {
 
 // LogStore returns the store that keeps and searches the logs of swarm tasks.
 func (e *Engine) LogStore() *logstore.Store { return e.kept }
-
-// Events implements engine.EventFeed.
-func (e *Engine) Events(ctx context.Context) <-chan engine.Event { return e.ledger.Events(ctx) }
-
-// Recall implements engine.EventFeed.
-func (e *Engine) Recall(ctx context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
-	return e.ledger.Recall(ctx, since)
-}
-
-// Announce implements engine.EventFeed.
-func (e *Engine) Announce(ev engine.Event) { e.ledger.Announce(ev) }
 
 // Usage implements engine.Engine.
 func (e *Engine) Usage(ctx context.Context) (engine.Usage, error) {

@@ -11,7 +11,6 @@ import (
 	apievents "github.com/containerd/containerd/api/events"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/typeurl/v2"
-	"github.com/moby/moby/api/types/container"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/engine"
@@ -134,11 +133,6 @@ func (e *Engine) handleExit(ctx context.Context, id string, exit shimdata.Exit) 
 	}
 
 	e.restartByPolicy(ctx, id)
-}
-
-// Wait implements engine.Containers.
-func (e *Engine) Wait(ctx context.Context, name string, on container.WaitCondition) (<-chan engine.WaitResult, error) {
-	return e.ledger.Wait(ctx, name, on)
 }
 
 // exitUnknown is Docker's exit code for an exit that was not observed, such as in a reboot.

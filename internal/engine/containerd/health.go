@@ -33,15 +33,6 @@ type healthProbes struct {
 // next daemon find the probes after a crash.
 func (c *Config) probesDir() string { return filepath.Join(c.State, "p") }
 
-// WaitHealth implements engine.HealthChecks.
-func (e *Engine) WaitHealth(
-	ctx context.Context,
-	name string,
-	known container.HealthStatus,
-) (container.HealthStatus, error) {
-	return e.ledger.WaitHealth(ctx, name, known)
-}
-
 // ProbeHealth implements engine.HealthChecks.
 func (e *Engine) ProbeHealth(
 	ctx context.Context,

@@ -51,6 +51,7 @@ type Engine struct {
 	// Sandboxes, if set, provides container networking as in the real engine.
 	Sandboxes engine.Sandboxes
 
+	ledger.Watcher
 	ledger  *ledger.Ledger
 	execs   ledger.Execs
 	watches health.Watches
@@ -78,6 +79,7 @@ var _ engine.Engine = (*Engine)(nil)
 func New() *Engine {
 	l := ledger.New()
 	return &Engine{
+		Watcher:   l,
 		ledger:    l,
 		volumes:   volume.NewInMemory(l.ReportVolume),
 		processes: map[string]*process{},
@@ -124,17 +126,6 @@ func (e *Engine) Crash(name string, code int) error {
 	e.exitContainer(c.ID, code, false)
 	return nil
 }
-
-// Events implements engine.EventFeed.
-func (e *Engine) Events(ctx context.Context) <-chan engine.Event { return e.ledger.Events(ctx) }
-
-// Recall implements engine.EventFeed.
-func (e *Engine) Recall(ctx context.Context, since time.Time) ([]engine.Event, <-chan engine.Event) {
-	return e.ledger.Recall(ctx, since)
-}
-
-// Announce implements engine.EventFeed.
-func (e *Engine) Announce(ev engine.Event) { e.ledger.Announce(ev) }
 
 // Usage implements engine.Engine.
 func (e *Engine) Usage(context.Context) (engine.Usage, error) {
@@ -300,11 +291,6 @@ func validateConfig(c *container.Config, h *container.HostConfig) error {
 	}
 
 	return nil
-}
-
-// Wait implements engine.Containers.
-func (e *Engine) Wait(ctx context.Context, name string, on container.WaitCondition) (<-chan engine.WaitResult, error) {
-	return e.ledger.Wait(ctx, name, on)
 }
 
 // Inspect implements engine.Containers.

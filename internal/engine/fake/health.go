@@ -12,15 +12,6 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// WaitHealth implements engine.HealthChecks.
-func (e *Engine) WaitHealth(
-	ctx context.Context,
-	name string,
-	known container.HealthStatus,
-) (container.HealthStatus, error) {
-	return e.ledger.WaitHealth(ctx, name, known)
-}
-
 // ProbeHealth implements engine.HealthChecks.
 func (e *Engine) ProbeHealth(
 	ctx context.Context,

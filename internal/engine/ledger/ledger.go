@@ -112,6 +112,13 @@ type waiter struct {
 	result    chan engine.WaitResult // capacity 1
 }
 
+// Watcher has the methods of [engine.Engine] that a [Ledger] implements alone. An engine embeds its ledger as one.
+type Watcher interface {
+	engine.EventFeed
+	Wait(ctx context.Context, name string, c container.WaitCondition) (<-chan engine.WaitResult, error)
+	WaitHealth(ctx context.Context, name string, known container.HealthStatus) (container.HealthStatus, error)
+}
+
 // New returns an empty ledger.
 func New() *Ledger {
 	return &Ledger{byID: map[string]*entry{}, names: map[string]string{}, subs: map[*subscriber]struct{}{}}
