@@ -80,12 +80,7 @@ func applyManualScale(s, old *cluster.Service, isDeploy bool, now time.Time) (wa
 
 // Autoscale returns a service's autoscaling status, or InvalidArgument if it is scaled manually.
 func (c *Control) Autoscale(ctx context.Context, ref string) (*shoalapi.ServiceScale, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	s, err := findVisible(ctx, snap, "service", ref, serviceName)
+	_, s, err := readVisible(ctx, c, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}

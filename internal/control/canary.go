@@ -64,12 +64,7 @@ func (c *Control) PromoteService(ctx context.Context, ref string) error {
 // CanaryProgress returns how far the service's update with canaries is, or nil if it has none. The Standing is
 // zero, since it is in no record.
 func (c *Control) CanaryProgress(ctx context.Context, ref string) (*cluster.CanaryProgress, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	s, err := findVisible(ctx, snap, "service", ref, serviceName)
+	snap, s, err := readVisible(ctx, c, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}

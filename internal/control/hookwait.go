@@ -29,12 +29,7 @@ func setUpdateState(tx *store.Tx, s, old *cluster.Service, r transition.Request)
 // ServiceSteps returns whether a service waits for its hooks, what else it waits for, and the hooks of its latest
 // attempt.
 func (c *Control) ServiceSteps(ctx context.Context, ref string) (*shoalapi.Steps, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	s, err := findVisible(ctx, snap, "service", ref, serviceName)
+	snap, s, err := readVisible(ctx, c, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}

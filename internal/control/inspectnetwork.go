@@ -18,12 +18,7 @@ import (
 // Network returns a swarm network by name or ID, with the nodes that have tasks on it. With verbose, it includes the
 // network's services with their VIPs and tasks.
 func (c *Control) Network(ctx context.Context, ref string, verbose bool) (*apinetwork.Inspect, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	n, err := findVisible(ctx, snap, "network", ref, networkName)
+	snap, n, err := readVisible(ctx, c, "network", ref, networkName)
 	if err != nil {
 		return nil, err
 	}

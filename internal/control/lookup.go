@@ -56,6 +56,22 @@ func findVisible[T cluster.Object](
 	return zero, notFound(kind, ref)
 }
 
+// readVisible is [findVisible] in a fresh snapshot, which it returns too.
+func readVisible[T cluster.Object](
+	ctx context.Context,
+	c *Control,
+	kind, ref string,
+	name func(T) string,
+) (snap *store.Snapshot, found T, err error) {
+	_, snap, err = c.ReadSnapshot(ctx)
+	if err != nil {
+		return nil, found, err
+	}
+
+	found, err = findVisible(ctx, snap, kind, ref, name)
+	return snap, found, err
+}
+
 // candidatesForName returns the records that may have the name.
 func candidatesForName[T cluster.Object](snap *store.Snapshot, name string) iter.Seq[T] {
 	if named, ok := store.ListByName[T](snap, name); ok {

@@ -82,12 +82,7 @@ func newAnnotationFilter(f map[string][]string) (func(id string, a swarm.Annotat
 
 // Secret returns a secret without its payload.
 func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	s, err := findVisible(ctx, snap, "secret", ref, secretName)
+	_, s, err := readVisible(ctx, c, "secret", ref, secretName)
 	if err != nil {
 		return nil, err
 	}
@@ -97,12 +92,7 @@ func (c *Control) Secret(ctx context.Context, ref string) (*swarm.Secret, error)
 
 // Config returns a config.
 func (c *Control) Config(ctx context.Context, ref string) (*swarm.Config, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	cfg, err := findVisible(ctx, snap, "config", ref, configName)
+	_, cfg, err := readVisible(ctx, c, "config", ref, configName)
 	if err != nil {
 		return nil, err
 	}

@@ -63,12 +63,7 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 
 // Service returns a service. With insertDefaults, unset fields show their default values.
 func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) (*swarm.Service, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	s, err := findVisible(ctx, snap, "service", ref, serviceName)
+	snap, s, err := readVisible(ctx, c, "service", ref, serviceName)
 	if err != nil {
 		return nil, err
 	}

@@ -433,12 +433,7 @@ func spareRuns(tx *store.Tx, s, old *cluster.Service) bool {
 
 // SecretVersions lists the existing versions of a secret, newest first.
 func (c *Control) SecretVersions(ctx context.Context, ref string) ([]shoalapi.FileVersion, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	target, err := findVisible(ctx, snap, "secret", ref, secretName)
+	snap, target, err := readVisible(ctx, c, "secret", ref, secretName)
 	if err != nil {
 		return nil, err
 	}
@@ -461,12 +456,7 @@ func (c *Control) SecretVersions(ctx context.Context, ref string) ([]shoalapi.Fi
 
 // ConfigVersions lists the existing versions of a config, newest first.
 func (c *Control) ConfigVersions(ctx context.Context, ref string) ([]shoalapi.FileVersion, error) {
-	_, snap, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return nil, err
-	}
-
-	target, err := findVisible(ctx, snap, "config", ref, configName)
+	snap, target, err := readVisible(ctx, c, "config", ref, configName)
 	if err != nil {
 		return nil, err
 	}
