@@ -24,7 +24,7 @@ func (a *api) dnsRoutes() []route {
 		get(shoalapi.PathDNS, with(serveResult(a.DNS, DNS.DNS))).onLeader().
 			describe("getDNS", "Returns the DNS zones and names").
 			returns(cluster.DNSStatus{}),
-		post(shoalapi.PathDNSZones, with(a.putDNSZone)).onLeader().previewable().
+		post(shoalapi.PathDNSZones, with(serveChange(a.DNS, DNS.PutDNSZone))).onLeader().previewable().
 			describe("setDNSZone", "Adds a DNS zone, or replaces its settings").
 			takes(cluster.DNSZoneSpec{}),
 		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader().previewable().
@@ -33,14 +33,6 @@ func (a *api) dnsRoutes() []route {
 		post(shoalapi.PathDNSReclaim, with(a.reclaimDNSName)).onLeader().previewable().
 			describe("reclaimDNSName", "Takes a DNS name back from a standby cluster"),
 	}
-}
-
-func (a *api) putDNSZone(c *call) error {
-	var spec cluster.DNSZoneSpec
-	if err := c.readJSON(&spec); err != nil {
-		return err
-	}
-	return a.DNS.PutDNSZone(c.Context(), spec)
 }
 
 func (a *api) removeDNSZone(c *call) error {

@@ -30,7 +30,7 @@ func (a *api) edgeRoutes() []route {
 			describe("getEdge", "Returns the settings, routes and certificates of the edge, Shoal's reverse proxy").
 			query(boolParam("check", "Also asks the nodes")).
 			returns(cluster.EdgeStatus{}),
-		post(shoalapi.PathEdgeEnable, with(a.enableEdge)).onLeader().previewable().
+		post(shoalapi.PathEdgeEnable, with(serveChange(a.Edge, Edge.EnableEdge))).onLeader().previewable().
 			describe("enableEdge", "Enables the edge, or replaces its settings").
 			takes(cluster.EdgeSpec{}),
 		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader().previewable().
@@ -59,14 +59,6 @@ func (a *api) inspectEdge(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusOK, status)
-}
-
-func (a *api) enableEdge(c *call) error {
-	var spec cluster.EdgeSpec
-	if err := c.readJSON(&spec); err != nil {
-		return err
-	}
-	return a.Edge.EnableEdge(c.Context(), spec)
 }
 
 func (a *api) disableEdge(c *call) error { return a.Edge.DisableEdge(c.Context()) }

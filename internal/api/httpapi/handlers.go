@@ -49,6 +49,17 @@ func serveRequestFor[B, In, Out any](backend B, method func(B, context.Context, 
 	}
 }
 
+// serveChange returns the handler for a method that takes the request's JSON body, and has no result.
+func serveChange[B, In any](backend B, method func(B, context.Context, In) error) handlerFunc {
+	return func(c *call) error {
+		var in In
+		if err := c.readJSON(&in); err != nil {
+			return err
+		}
+		return method(backend, c.Context(), in)
+	}
+}
+
 // serveList returns the handler for a method that lists what matches the query's filters.
 func serveList[B, T any](backend B, method func(B, context.Context, map[string][]string) ([]T, error)) handlerFunc {
 	return func(c *call) error {

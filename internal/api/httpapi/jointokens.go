@@ -19,7 +19,7 @@ func (a *api) joinTokenRoutes() []route {
 		get(shoalapi.PathJoinTokens, with(serveResult(a.Team, Team.JoinTokens))).previewable().
 			describe("listJoinTokens", "Lists the one-time join tokens that have not expired").
 			returns([]shoalapi.JoinTokenStatus{}),
-		post(shoalapi.PathJoinTokens, with(changeTeam(a, Team.CreateJoinToken))).onLeader().previewable().
+		post(shoalapi.PathJoinTokens, with(serveChange(a.Team, Team.CreateJoinToken))).onLeader().previewable().
 			describe("createJoinToken", "Creates a join token that works once. The request has only its digest").
 			takes(shoalapi.JoinTokenRequest{}),
 		del(shoalapi.PathJoinToken, with(a.revokeJoinToken)).onLeader().previewable().

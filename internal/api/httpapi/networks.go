@@ -105,12 +105,7 @@ func (a *api) connectNetwork(c *call) error {
 	if r.Container == "" {
 		return invalidArgument("invalid container: no name or ID given")
 	}
-	if err := a.Networks.Connect(c.Context(), c.pathParam, r.Container, r.EndpointConfig); err != nil {
-		return err
-	}
-
-	c.w.WriteHeader(http.StatusOK)
-	return nil
+	return a.Networks.Connect(c.Context(), c.pathParam, r.Container, r.EndpointConfig)
 }
 
 func (a *api) disconnectNetwork(c *call) error {
@@ -121,10 +116,5 @@ func (a *api) disconnectNetwork(c *call) error {
 	if r.Container == "" {
 		return invalidArgument("invalid container: no name or ID given")
 	}
-	if err := a.Networks.Disconnect(c.Context(), c.pathParam, r.Container, r.Force); err != nil {
-		return err
-	}
-
-	c.w.WriteHeader(http.StatusOK)
-	return nil
+	return a.Networks.Disconnect(c.Context(), c.pathParam, r.Container, r.Force)
 }

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -42,9 +41,5 @@ func (a *api) schedulerRoutes() []route {
 }
 
 func (a *api) rebalanceService(c *call) error {
-	if err := a.Scheduler.Rebalance(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusOK)
-	return nil
+	return a.Scheduler.Rebalance(c.Context(), c.pathParam)
 }

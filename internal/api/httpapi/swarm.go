@@ -11,9 +11,10 @@ func (a *api) swarmRoutes() []route {
 	return []route{
 		post("/swarm/init", with(serveRequest(a.Swarm, Swarm.Init))).
 			onThisNode().previewable().withTimeout(membershipTimeout),
-		post("/swarm/join", with(a.joinSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
+		post("/swarm/join", with(serveChange(a.Swarm, Swarm.Join))).
+			onThisNode().previewable().withTimeout(membershipTimeout),
 		post("/swarm/leave", with(a.leaveSwarm)).onThisNode().previewable().withTimeout(membershipTimeout),
-		post("/swarm/unlock", with(a.unlockSwarm)).onThisNode().withTimeout(membershipTimeout),
+		post("/swarm/unlock", with(serveChange(a.Swarm, Swarm.Unlock))).onThisNode().withTimeout(membershipTimeout),
 		get("/swarm/unlockkey", a.withControl(a.unlockKey)).previewable(),
 		get("/swarm", a.withControl(serveResult(a.Control, Control.Swarm))).previewable(),
 		post("/swarm/update", a.withControl(a.updateSwarm)).onLeader().previewable(),
@@ -30,24 +31,8 @@ func (a *api) withControl(h handlerFunc) handlerFunc {
 	}
 }
 
-func (a *api) joinSwarm(c *call) error {
-	var r swarm.JoinRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-	return a.Swarm.Join(c.Context(), r)
-}
-
 func (a *api) leaveSwarm(c *call) error {
 	return a.Swarm.Leave(c.Context(), c.queryBool("force"))
-}
-
-func (a *api) unlockSwarm(c *call) error {
-	var r swarm.UnlockRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-	return a.Swarm.Unlock(c.Context(), r)
 }
 
 func (a *api) unlockKey(c *call) error {

@@ -58,16 +58,16 @@ func (a *api) teamRoutes() []route {
 			describe("getTeam", "Returns the console's settings, accounts, addresses and CA").
 			query(boolParam("check", "Also asks each manager whether it serves the console")).
 			returns(cluster.Team{}),
-		post(shoalapi.PathTeamServe, with(changeTeam(a, Team.ServeConsole))).onLeader().previewable().
+		post(shoalapi.PathTeamServe, with(serveChange(a.Team, Team.ServeConsole))).onLeader().previewable().
 			describe("serveConsole", "Serves the console and the remote API").
 			takes(cluster.ConsoleSpec{}),
 		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader().previewable().
 			describe("stopConsole", "Stops serving the console, and removes the tokens"),
 
-		post(shoalapi.PathTeamCreate, with(changeTeam(a, Team.CreateUser))).onLeader().previewable().
+		post(shoalapi.PathTeamCreate, with(serveChange(a.Team, Team.CreateUser))).onLeader().previewable().
 			describe("createUser", "Creates a user with an invitation").
 			takes(cluster.AccountRequest{}),
-		post(shoalapi.PathTeamReset, with(changeTeam(a, Team.ResetUser))).onLeader().previewable().
+		post(shoalapi.PathTeamReset, with(serveChange(a.Team, Team.ResetUser))).onLeader().previewable().
 			describe("resetUser", "Replaces a user's password and sessions with an invitation").
 			takes(cluster.AccountRequest{}),
 		post(shoalapi.PathTeamGrant, with(revokeWith(a, Team.GrantRoles))).onLeader().previewable().
@@ -81,17 +81,18 @@ func (a *api) teamRoutes() []route {
 		post(shoalapi.PathTeamLogout, with(revokeWith(a, Team.EndSessions))).onLeader().previewable().
 			describe("endSessions", "Ends an account's sessions").
 			takes(cluster.AccountRequest{}).returns(shoalapi.Revocation{}),
-		post(shoalapi.PathTeamResetFactor, with(changeTeam(a, Team.ResetSecondFactor))).onLeader().previewable().
+		post(shoalapi.PathTeamResetFactor, with(serveChange(a.Team, Team.ResetSecondFactor))).onLeader().previewable().
 			describe("resetSecondFactor", "Removes a user's second factor, and ends the user's sessions").
 			takes(cluster.AccountRequest{}),
-		post(shoalapi.PathTeamFactorPolicy, with(changeTeam(a, Team.SetSecondFactorPolicy))).onLeader().previewable().
+		post(shoalapi.PathTeamFactorPolicy, with(serveChange(a.Team, Team.SetSecondFactorPolicy))).
+			onLeader().previewable().
 			describe("setSecondFactorPolicy", "Sets whether every user with a password needs a second factor").
 			takes(cluster.SecondFactorPolicy{}),
 
 		get(shoalapi.PathTokens, with(serveResult(a.Team, Team.Tokens))).previewable().
 			describe("listTokens", "Lists [the API tokens](../guides/team.md#api-tokens)").
 			returns([]cluster.TokenStatus{}),
-		post(shoalapi.PathTokens, with(changeTeam(a, Team.CreateToken))).onLeader().previewable().
+		post(shoalapi.PathTokens, with(serveChange(a.Team, Team.CreateToken))).onLeader().previewable().
 			describe("createToken", "Creates an API token. The request has only the digest of the token's secret").
 			takes(cluster.TokenRequest{}),
 		del(shoalapi.PathToken, with(a.removeToken)).onLeader().previewable().
@@ -114,18 +115,7 @@ func (a *api) teamRoutes() []route {
 	}
 }
 
-// changeTeam returns a handler that passes the request's body to a method of the backend.
-func changeTeam[T any](a *api, method func(Team, context.Context, T) error) handlerFunc {
-	return func(c *call) error {
-		var body T
-		if err := c.readJSON(&body); err != nil {
-			return err
-		}
-		return method(a.Team, c.Context(), body)
-	}
-}
-
-// revokeWith is like changeTeam for a method that may take roles away.
+// revokeWith is like [serveChange] for a method that may take roles away.
 func revokeWith(a *api, method func(Team, context.Context, cluster.AccountRequest) error) handlerFunc {
 	return func(c *call) error {
 		var r cluster.AccountRequest
