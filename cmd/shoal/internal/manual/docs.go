@@ -119,7 +119,8 @@ func formatAnswer(pages *book.Book, query string, opts docsOptions) (string, err
 		return pages.FormatPage(query)
 	}
 
-	results := pages.BuildIndex().Search(query)
+	// Without the folder, the name of a reference that has become a section finds that section.
+	results := pages.BuildIndex().Search(strings.TrimPrefix(query, "reference/"))
 	if len(results) == 0 {
 		return "", fmt.Errorf("nothing in the manual matches %q:\ntry other words, or list the pages with 'shoal docs'",
 			query)

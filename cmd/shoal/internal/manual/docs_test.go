@@ -5,11 +5,40 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/cmd/shoal/internal/manual/book"
+	"shoal.dev/shoal/docs"
 )
+
+func TestNamesOfMergedPagesFindTheirSection(t *testing.T) {
+	pages, err := book.Load(docs.Pages)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	names, err := os.ReadFile("testdata/merged.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for line := range strings.Lines(string(names)) {
+		if strings.HasPrefix(line, "#") {
+			continue
+		}
+
+		name, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
+		answer, err := formatAnswer(pages, name, docsOptions{search: !pages.Has(name)})
+		first, _, _ := strings.Cut(answer, "\n\n")
+		if !strings.HasSuffix(strings.TrimSpace(first), "shoal docs "+want) {
+			t.Errorf("%s: got %q (%v), want %s first", name, first, err, want)
+		}
+	}
+}
 
 func TestDocsServesTheSiteUntilInterrupted(t *testing.T) {
 	root := &cobra.Command{Use: "shoal"}

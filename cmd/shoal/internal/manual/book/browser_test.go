@@ -48,7 +48,7 @@ func TestSiteInBrowser(t *testing.T) {
 			var results []Result
 			for _, query := range []string{
 				"pre_start", "How are Policies logging?", "postgres healthcheck roll back", "restoring a volume's backups",
-				"my VPS won't boot", "go back", "times out",
+				"my VPS won't boot", "go back", "times out", "tokens",
 			} {
 				results = index.Search(query)
 				var want []string

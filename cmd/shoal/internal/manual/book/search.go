@@ -43,6 +43,12 @@ const (
 	phraseShare = 40 // two words in a row, in addition to their single scores
 )
 
+// topicFactor scales the rank of a section whose heading begins with the query, spelled as it was typed.
+const topicFactor = 2
+
+// maxTopicLevel is the level of the deepest heading that can get topicFactor.
+const maxTopicLevel = 2
+
 // minPrefix is the length from which a word also matches the longer words that begin with it.
 const minPrefix = 4
 
@@ -79,6 +85,7 @@ type Result struct {
 type Index struct {
 	Sections    []Result               `json:"sections"`
 	Scores      map[string]map[int]int `json:"scores"` // by term, and by position in Sections
+	Topics      []string               `json:"topics"` // by position in Sections; see describeTopic
 	StopWords   []string               `json:"stopWords"`
 	SuffixSteps [][][2]string          `json:"suffixSteps"`
 }
@@ -98,6 +105,7 @@ func (b *Book) BuildIndex() *Index {
 	averageLength := 0.0
 	for i, s := range sections {
 		x.Sections = append(x.Sections, describeSection(s))
+		x.Topics = append(x.Topics, x.describeTopic(s))
 		bodies[i] = x.splitTerms(s.page.plainText(s.blocks...))
 		averageLength += float64(len(bodies[i])) / float64(len(sections))
 	}
@@ -226,6 +234,15 @@ func describeSection(s *section) Result {
 	return r
 }
 
+// describeTopic returns the words of a title or a main heading, each followed by a space. It returns "" for a
+// subsection, whose heading depends on the heading above it.
+func (x *Index) describeTopic(s *section) string {
+	if s.level > maxTopicLevel {
+		return ""
+	}
+	return strings.Join(x.splitWords(s.heading), " ") + " "
+}
+
 // Search returns the sections that match a query best, the best first.
 func (x *Index) Search(query string) []Result {
 	sums, coverage := map[int]int{}, map[int]int{}
@@ -247,7 +264,14 @@ func (x *Index) Search(query string) []Result {
 	}
 
 	// A section with all the words, above all the rare words, is better than a section with one word in its heading.
-	rank := func(i int) int { return sums[i] * coverage[i] }
+	// A heading that begins with the query names its subject, while "A port is in use" only mentions "ports".
+	topic := strings.Join(words, " ") + " "
+	rank := func(i int) int {
+		if strings.HasPrefix(x.Topics[i], topic) {
+			return topicFactor * sums[i] * coverage[i]
+		}
+		return sums[i] * coverage[i]
+	}
 	order := slices.SortedFunc(maps.Keys(sums), func(i, j int) int { return cmp.Or(rank(j)-rank(i), i-j) })
 
 	var results []Result

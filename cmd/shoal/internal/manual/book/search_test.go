@@ -31,6 +31,17 @@ func TestSearchFindsSynonyms(t *testing.T) {
 	}
 }
 
+func TestSearchPrefersAHeadingThatBeginsWithTheQuery(t *testing.T) {
+	const guide = "# Apples\n\n## A pip is stuck\n\nPip, pip.\n\n## Pips and cores\n\n### Pips in juice\n\nPip.\n"
+	index := loadSample("# Manual", guide).BuildIndex()
+	for query, want := range map[string][]string{
+		"pips": {"apples#pips-and-cores", "apples#a-pip-is-stuck"}, // a subsection is not preferred
+		"pip":  {"apples#a-pip-is-stuck", "apples#pips-in-juice"},
+	} {
+		checkEqual(t, query, listReferences(index.Search(query)), want)
+	}
+}
+
 func TestSearchesInTroubleFindTheirSection(t *testing.T) {
 	index := must(Load(docs.Pages)).BuildIndex()
 	for line := range strings.Lines(string(must(os.ReadFile("testdata/searches.txt")))) {

@@ -6,6 +6,7 @@ const maxPerPage = 2;
 const minStem = 3;
 const maxJoined = 64;
 const minPrefix = 4;
+const topicFactor = 2;
 const shares = { exact: 100, joined: 50, prefix: 50, phrase: 40 };
 
 const siteRoot = new URL(".", document.currentScript.src);
@@ -78,7 +79,9 @@ function search(index, query) {
     }
   }
 
-  const rank = (match) => match.sum * match.coverage;
+  const topic = `${words.join(" ")} `;
+  const weighTopic = (match) => (index.topics[match.position].startsWith(topic) ? topicFactor : 1);
+  const rank = (match) => weighTopic(match) * match.sum * match.coverage;
   const order = [...matches.values()].sort((a, b) => rank(b) - rank(a) || a.position - b.position);
 
   const results = [];
