@@ -331,6 +331,6 @@ var managedLabels = []LabelInfo{
 		On:     []LabelPlace{OnNode},
 		Values: "`TIME[,ADDRESS]`",
 		Summary: "Until this time, the worker may [replace its expired " +
-			"certificate](swarm.md#certificates) once. `shoal node readmit` sets the label",
+			"certificate](swarm.md#node-certificates) once. `shoal node readmit` sets the label",
 	},
 }

@@ -78,7 +78,7 @@ var trafficLabels = []LabelInfo{
 		Name:    "shoal.publish.from",
 		Values:  "`any`, `none`, or a list of addresses, subnets, `private` and `cloudflare`",
 		Default: "`any`",
-		Summary: "The [IP allowlist](../guides/networks.md#firewall-ip-allowlists) of the published ports",
+		Summary: "The [IP allowlist](../guides/networks.md#ports-with-an-ip-allowlist) of the published ports",
 		Part:    PartAllowlists,
 	},
 	{

@@ -90,7 +90,7 @@ func (a *api) teamRoutes() []route {
 			takes(cluster.SecondFactorPolicy{}),
 
 		get(shoalapi.PathTokens, with(serveResult(a.Team, Team.Tokens))).previewable().
-			describe("listTokens", "Lists [the API tokens](../guides/team.md#api-tokens)").
+			describe("listTokens", "Lists [the API tokens](../guides/team.md#tokens-for-the-api)").
 			returns([]cluster.TokenStatus{}),
 		post(shoalapi.PathTokens, with(serveChange(a.Team, Team.CreateToken))).onLeader().previewable().
 			describe("createToken", "Creates an API token. The request has only the digest of the token's secret").
