@@ -22,10 +22,10 @@ var stateOwners = map[string][]string{
 	"ActiveRestore": {
 		"internal/control/stack", "internal/control/stack/restorepoint", "internal/control/reconcile/volume",
 		"internal/control/reconcile/idle", "internal/control/reconcile/placement/disk.go",
-		"internal/control/reconcile/service/restore.go",
+		"internal/control/reconcile/service/restore.go", "internal/control/stack/readiness/ports.go",
 	},
-	"ActiveWriteCheck": {"internal/control/reconcile/volume", "internal/control/dispatch/readiness.go"},
-	"WriteCheck": {"internal/control/stack/rollout", "internal/control/stack",
+	"ActiveWriteCheck": {"internal/control/reconcile/volume", "internal/control/stack/readiness"},
+	"WriteCheck": {"internal/control/stack/rollout", "internal/control/stack/executor",
 		"internal/control/reconcile/clock"},
 }
 

@@ -85,7 +85,8 @@ var limits = []limit{
 	{"internal/control/reconcile/liveness", planner("internal/control/reconcile/service")},
 	{"internal/control/reconcile/rebalance", planner("internal/control/reconcile/placement")},
 	{"internal/control/reconcile/service", planner("internal/control/reconcile/placement", "internal/control/transition",
-		"internal/cluster/gap", "internal/cluster/sleep", "internal/control/depends")},
+		"internal/cluster/gap", "internal/cluster/sleep", "internal/control/depends",
+		"internal/control/stack/readiness")},
 	{"internal/control/reconcile/idle", planner("internal/cluster/sleep", "internal/cluster/shoalapi",
 		"internal/control/reconcile/placement", "internal/control/depends")},
 	{"internal/control/reconcile/hooks", planner("internal/control/depends", "internal/control/transition")},
@@ -234,7 +235,10 @@ var pure = []string{"internal/volume/homes", "internal/monitor/alertrules", "int
 	"internal/network", "internal/network/local", "internal/control/reconcile/*", "internal/cluster/template",
 	"internal/lib/cron", "internal/lib/timespec", "internal/lib/usage", "internal/control/policy",
 	"internal/monitor/status", "internal/control/drill", "internal/control/depends", "internal/control/transition",
-	"internal/control/stack/datasafety", "internal/cluster/intent"}
+	"internal/control/stack/datasafety", "internal/cluster/intent", "internal/control/stack/check",
+	"internal/control/stack/destructive", "internal/control/stack/drift", "internal/control/stack/exposure",
+	"internal/control/stack/history", "internal/control/stack/limitations", "internal/control/stack/readiness",
+	"internal/control/stack/rollout"}
 
 var (
 	impureImports = []string{"crypto/rand", "math/rand", "math/rand/v2", "net/http", "os", "os/exec", "syscall"}

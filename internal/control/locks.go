@@ -102,7 +102,7 @@ func KeepLocks(
 	}
 	*spec = *cluster.CloneSpec(spec)
 	sentence := fmt.Sprintf("%s keeps its later %s", spec.Name,
-		text.List(destructive.KeepParts(spec, current, opened)))
+		text.List(exposure.KeepParts(spec, current, opened)))
 	return append(kept, KeptLock{sentence, slices.Compact(slices.Sorted(slices.Values(addresses)))})
 }
 

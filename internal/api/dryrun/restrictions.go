@@ -6,7 +6,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/stack"
+	"shoal.dev/shoal/internal/control/stack/drift"
 	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
@@ -21,10 +21,10 @@ func (c comparison) listEndedRestrictions() (changes []shoalapi.DryRunChange) {
 		}
 
 		remaining := map[string]bool{}
-		for _, r := range stack.ListKeptRestrictions(c.after, old.ID) {
+		for _, r := range drift.ListKeptRestrictions(c.after, old.ID) {
 			remaining[r.Name] = true
 		}
-		for _, r := range stack.ListKeptRestrictions(c.before, old.ID) {
+		for _, r := range drift.ListKeptRestrictions(c.before, old.ID) {
 			if !remaining[r.Name] {
 				name := r.Name + " of " + old.ID
 				changes = append(changes, shoalapi.DryRunChange{Kind: "restriction", Name: name, Action: "remove"})

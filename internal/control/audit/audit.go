@@ -5,6 +5,7 @@ package audit
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -56,6 +57,19 @@ func Write(tx *store.Tx, who roles.Person, entries ...cluster.Audit) {
 		}
 
 		tx.Write(store.Create(&entry))
+	}
+}
+
+// WriteForStack records an action of the person in ctx on a whole stack. Without a person it records nothing.
+func WriteForStack(ctx context.Context, tx *store.Tx, stack, action, detail string) {
+	if who, ok := roles.PersonFrom(ctx); ok {
+		Write(tx, who, cluster.Audit{
+			Action: action,
+			Object: cluster.KindStack,
+			Name:   stack,
+			Stack:  stack,
+			Detail: detail,
+		})
 	}
 }
 

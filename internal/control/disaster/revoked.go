@@ -12,7 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 	"shoal.dev/shoal/internal/lib/reach"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -213,7 +213,7 @@ func (r *revocations) restrictSpec(spec *swarm.ServiceSpec) bool {
 	}
 
 	ports := spec.EndpointSpec
-	kept := destructive.KeepRestrictions(spec, &now.Spec)
+	kept := exposure.KeepRestrictions(spec, &now.Spec)
 
 	// The later allowlists are for other ports, which this cluster state has not reserved. The old ports stay closed.
 	if spec.EndpointSpec != ports {

@@ -76,7 +76,7 @@ type sentTask struct {
 
 // addTask adds a task to a frame, unless the agent has it as it is.
 func (sess *session) addTask(v *view, f *protocol.Frame, t *cluster.Task) {
-	readiness := v.readinessOf(t)
+	readiness := v.readiness.ForTask(v.snap, t)
 	sent, ok := sess.sent[t.ID]
 	if ok && sent.version == t.Version.Index && reflect.DeepEqual(sent.readiness, readiness) {
 		return

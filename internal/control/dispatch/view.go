@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/preview"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/drill"
+	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
@@ -37,8 +38,8 @@ type view struct {
 	logDriver     *swarm.Driver // the swarm's default, or nil
 	isDrill       bool
 
-	hasEdge   bool     // without the edge, no label defines a route
-	readiness sync.Map // caches a *cluster.Readiness by *swarm.ServiceSpec, since that takes parsing labels
+	hasEdge   bool // without the edge, no label defines a route
+	readiness readiness.Cache
 }
 
 // meshView is the routing mesh in a view. Its serial changes whenever the mesh does.

@@ -11,3 +11,6 @@ func Require(ctx context.Context, a Action, stack string) error {
 	}
 	return nil
 }
+
+// ActsAsAdmin reports whether the operator restrictions are lifted for the requests of ctx.
+func ActsAsAdmin(ctx context.Context) bool { return Require(ctx, Administer, "") == nil }

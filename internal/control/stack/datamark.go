@@ -6,6 +6,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -13,33 +14,13 @@ import (
 // inheritDataMark gives the latest revision the mark that its code needs until it has run migrations of its own. The
 // draft must not have the stack's new record yet.
 func (d draft) inheritDataMark(sub *submission, stack *cluster.Stack) {
-	snap, latest := d.snapshot(), stack.Latest()
+	snap, latest := d.State(), stack.Latest()
 
 	switch {
 	case sub.dataMark != nil:
 		latest.DataMark = *sub.dataMark
 	case latest.DataMark.IsZero():
 		latest.DataMark = rollout.NeededMark(snap, stack.ID)
-	}
-}
-
-// recordMigrations marks the stack's data as migrated once all migrations of its rollout have succeeded.
-func (d draft) recordMigrations(stack *cluster.Stack, view *rollout.View) {
-	snap, latest := d.snapshot(), stack.Latest()
-	if !view.HasMigrated() {
-		return
-	}
-
-	// Data that was too old before the rollout also lacks the migrations of the services that the rollout leaves out.
-	if view.RunsAllMigrations(stack.ID) || len(rollout.ListUnmigrated(snap, stack.ID)) == 0 {
-		stack.MigratedAt = stack.Rollout.StartedAt
-	}
-
-	// Running a revision's migrations again does not outdate the backups that were made after their first run.
-	revision, exists := store.Get[*cluster.Config](snap, latest.ID)
-	hasOwnMark := exists && latest.DataMark.Revision == latest.Number && !latest.DataMark.At.Before(revision.CreatedAt)
-	if !hasOwnMark {
-		latest.DataMark = cluster.DataMark{Revision: latest.Number, At: d.m.Store.Now().UTC()}
 	}
 }
 
@@ -50,12 +31,12 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 	}
 
 	// The running specs would not do: after a failed migration, the database stays on its new volume.
-	live, exists := store.Get[*cluster.Config](snap, loadStack(snap, s.stack).LastLive().ID)
+	live, exists := store.Get[*cluster.Config](snap, history.LoadStack(snap, s.stack).LastLive().ID)
 	specs := s.specs()
-	if !exists || !hasComposeMode(specs) || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
+	if !exists || !rollout.HasComposeMode(specs) || !specs.HasMigrations() || snap.Preview(s.stack) != nil {
 		return ""
 	}
-	if volume := specs.FindReplacedVolume(readRevision(live).Services); volume != "" {
+	if volume := specs.FindReplacedVolume(history.ReadRevision(live).Services); volume != "" {
 		return "another volume replaces " + volume
 	}
 	if volume := findRemovedVolume(snap, s.stack, specs); volume != "" {
@@ -66,7 +47,7 @@ func (s *submission) findReasonToMigrate(snap *store.Snapshot) string {
 
 // findRemovedVolume returns a volume that was removed with its service, which the specs create again, or "".
 func findRemovedVolume(snap *store.Snapshot, stack string, specs rollout.Specs) (found string) {
-	for service, volumes := range homes.FindMigratedVolumes(snap, loadStack(snap, stack)) {
+	for service, volumes := range homes.FindMigratedVolumes(snap, history.LoadStack(snap, stack)) {
 		_, exists := snap.ServiceByName(service)
 		if _, returns := specs[service]; exists || !returns {
 			continue

@@ -17,8 +17,11 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/drift"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 // maxInputsSize bounds the bytes of the inputs in a stack's record, which every move of a rollout writes.
@@ -35,19 +38,20 @@ func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.P
 	}
 
 	return m.Update(ctx, func(tx *store.Tx) error {
-		stack := loadStack(tx.Snapshot, name)
+		stack := history.LoadStack(tx.Snapshot, name)
 		exists := stack.IsProtected || len(stack.Outcomes) > 0 || len(tx.StackServices(name)) > 0
 		switch {
 		case !exists:
-			return notFound("stack", name)
+			return apierr.NotFound("stack", name)
 		case stack.IsProtected == p.IsProtected:
 			return nil
 		case tx.Preview(name) != nil:
-			return refusal("%s is a preview, which the swarm removes by itself: protect its parent instead", name)
+			return apierr.Refusal("%s is a preview, which the swarm removes by itself: protect its parent instead",
+				name)
 		}
 
 		stack.IsProtected = p.IsProtected
-		putStack(tx, stack)
+		history.PutStack(tx, stack)
 
 		entry := cluster.Audit{
 			Action: "protect",
@@ -65,14 +69,15 @@ func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.P
 	})
 }
 
-// checkDestructive compares a stack with the specs that a submission gives it, and reports or refuses what it loses or
-// opens. before is the cluster state without the submission, and d has all of it. It returns the writes of the locks.
+// checkDestructive compares a stack with the specs that a submission gives it, and reports or refuses its destructive
+// changes and the addresses that it opens. before is the cluster state without the submission, and d has all of it. It
+// returns the writes of the locks.
 func (d draft) checkDestructive(
 	ctx context.Context,
 	sub *submission,
 	before *store.Snapshot,
 	specs rollout.Specs,
-	drifted *stackDrift,
+	drifted *drift.Report,
 	adoptions []cluster.VolumeRequest,
 ) (locks []store.Change, _ error) {
 	// An image update changes only digests, and a comparison nothing.
@@ -80,15 +85,15 @@ func (d draft) checkDestructive(
 		return nil, nil
 	}
 
-	stack, deployed := loadStack(before, sub.stack), listSpecsInForce(before, sub.stack)
+	stack, deployed := history.LoadStack(before, sub.stack), listSpecsInForce(before, sub.stack)
 	had := control.DescribeStack(ctx, before, sub.stack, deployed)
-	has := control.DescribeStack(ctx, d.snapshot(), sub.stack, specs)
+	has := control.DescribeStack(ctx, d.State(), sub.stack, specs)
 	had.Inputs, has.Inputs, has.Leftovers = stack.InputsInForce(), sub.Inputs, sub.leftovers
 	has.IsFromGit = sub.Commit != nil
-	has.MayLackMounts = d.m.IsFork() && sub.IsUnfinished
+	has.MayLackMounts = d.Manager.IsFork() && sub.IsUnfinished
 	had.Stored = before.VariablesForDeploy(sub.stack).Variables
-	has.Stored = d.snapshot().VariablesForDeploy(sub.stack).Variables
-	if d.snapshot().Preview(sub.stack) != nil { // its volumes are copies, which name services that have yet to run
+	has.Stored = d.State().VariablesForDeploy(sub.stack).Variables
+	if d.State().Preview(sub.stack) != nil { // its volumes are copies, which name services that have yet to run
 		had.Volumes = nil
 	}
 	if !stack.IsProtected { // whoever removes a variable may not know that the file has a default for it
@@ -105,20 +110,20 @@ func (d draft) checkDestructive(
 		}
 	}
 
-	opened, locks := sub.judgeLocks(ctx, before, d.snapshot())
+	opened, locks := sub.judgeLocks(ctx, before, d.State())
 	found = append(found, opened...)
 	found = append(found, control.FindPoliciesLeftBehind(ctx, before, specs)...)
-	found = append(found, drifted.findReopened(deployed, specs)...)
-	found = append(found, findChangedKeys(before, d.snapshot(), specs)...)
+	found = append(found, drifted.FindReopened(deployed, specs)...)
+	found = append(found, findChangedKeys(before, d.State(), specs)...)
 	found = append(found, d.findLockouts(ctx, sub, before, adoptions)...)
-	judged := destructive.Judge(sub.caller, sub.adaptForRestore(found, before, d.snapshot()))
+	judged := destructive.Judge(sub.caller, sub.adaptForRestore(found, before, d.State()))
 	sub.out.Findings = append(sub.out.Findings, judged...)
 
 	switch {
-	case sub.ListsLosses && d.m.IsFork():
+	case sub.ListsLosses && d.Manager.IsFork():
 		return nil, nil
 	case sub.OnlyRepeats && len(judged) > 0: // the client has had no chance to ask
-		return nil, refusal("that is not the live revision of stack %s", sub.stack)
+		return nil, apierr.Refusal("that is not the live revision of stack %s", sub.stack)
 	}
 	return locks, sub.caller.RefuseDestructive(sub.stack, judged, "If you mean it, add")
 }
@@ -190,16 +195,6 @@ func (s *submission) withoutRemovedVariables(inputs *cluster.Inputs) *cluster.In
 		kept.EnvFiles = append(kept.EnvFiles, f)
 	}
 	return kept
-}
-
-// hasComposeMode reports whether a stack with these specs is in the mode "compose".
-func hasComposeMode(specs rollout.Specs) bool {
-	for _, spec := range specs {
-		if cluster.IsComposeMode(spec.Labels) {
-			return true
-		}
-	}
-	return false
 }
 
 // recordInputs gives the stack's latest outcome the inputs of its submission. If that has none, those in force stay.

@@ -61,7 +61,7 @@ func (r stackRig) editByHand(name string, edits ...specOption) {
 	}
 }
 
-// wantChanges compares changes by hand, as SERVICE:WHAT. A plus marks those that are kept.
+// wantChanges compares manual changes, as SERVICE:WHAT. A plus marks those that are kept.
 func (r stackRig) wantChanges(changes []shoalapi.HandChange, want string) {
 	r.Helper()
 	var got []string

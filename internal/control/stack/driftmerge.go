@@ -17,25 +17,26 @@ import (
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/datasafety"
 	"shoal.dev/shoal/internal/control/stack/drift"
+	"shoal.dev/shoal/internal/control/stack/executor"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/text"
-	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// driftMerge is what a submission has done with a stack's changes by hand.
+// driftMerge is the result of merging a stack's manual changes into a submission.
 type driftMerge struct {
-	*stackDrift
+	*drift.Report
 	// own has the specs as the command has made them, and merged those with what it keeps. merged lacks a service that
 	// stays removed.
 	own, merged rollout.Specs
-	// restricted names the services that get restrictions by hand back from before their removal.
+	// restricted names the services that get their saved restrictions back.
 	restricted map[string]bool
 }
 
-// undoImageDrift gives a deploy the live revision's images where the client has passed on an image that was set by
-// hand. It comes before the lookups, which are about the image. The mode swarm keeps that image, as Docker does.
+// undoImageDrift gives a deploy the live revision's images where the client has passed on an image that was set
+// manually. It comes before the lookups, which are about the image. The mode swarm keeps that image, as Docker does.
 func (s *submission) undoImageDrift(snap *store.Snapshot) {
 	takesLiveImage := func(service shoalapi.SubmittedService) bool {
 		return service.HasLiveImage && cluster.IsComposeMode(service.Spec.Labels)
@@ -44,22 +45,22 @@ func (s *submission) undoImageDrift(snap *store.Snapshot) {
 		return
 	}
 
-	found := findDrift(snap, s.stack)
+	found := drift.Scan(snap, s.stack)
 	s.Services = slices.Clone(s.Services)
 	for i, service := range s.Services {
 		name := service.Spec.Name
-		if !takesLiveImage(service) || !slices.ContainsFunc(found.changes[name], drift.Change.IsImage) {
+		if !takesLiveImage(service) || !slices.ContainsFunc(found.Changes[name], drift.Change.IsImage) {
 			continue
 		}
 
 		// `service rollback` also brings back the label, so the client may have taken a new image for an unchanged one.
-		inFile, inRevision := service.Spec.Labels[labelFileImage], found.services[name].Deployed.Labels[labelFileImage]
+		inFile, inRevision := service.Spec.Labels[labelFileImage], found.Services[name].Deployed.Labels[labelFileImage]
 		if inFile != inRevision && inFile != "" && inRevision != "" {
 			s.Services[i] = withImageOfFile(service, inFile)
 			continue
 		}
 
-		spec, deployed := cluster.CloneSpec(&service.Spec), found.findImageSource(name)
+		spec, deployed := cluster.CloneSpec(&service.Spec), found.FindImageSource(name)
 		if c := spec.TaskTemplate.ContainerSpec; c != nil { // the validation comes later
 			c.Image = cluster.ImageOf(deployed)
 		}
@@ -82,38 +83,17 @@ func withImageOfFile(service shoalapi.SubmittedService, image string) shoalapi.S
 	return service
 }
 
-// findImageSource returns the live revision's spec from which a service gets its image back. That is its own, unless
-// it follows a tag with other services: automatic image updates have passed it by while it had another image.
-func (h *stackDrift) findImageSource(name string) *swarm.ServiceSpec {
-	own := h.services[name].Deployed
-	if !cluster.FollowsTag(own) {
-		return own
-	}
-
-	tag, _ := cluster.SplitDigest(cluster.ImageOf(own))
-	for _, other := range slices.Sorted(maps.Keys(h.services)) {
-		spec := h.services[other].Deployed
-		if spec == nil || !cluster.FollowsTag(spec) || slices.ContainsFunc(h.changes[other], drift.Change.IsImage) {
-			continue
-		}
-		if otherTag, _ := cluster.SplitDigest(cluster.ImageOf(spec)); otherTag == tag {
-			return spec
-		}
-	}
-	return own
-}
-
-// keepDrift gives the submitted specs the changes by hand that the submission's command keeps.
+// keepDrift gives the submitted specs the manual changes that the submission's command keeps.
 func (d draft) keepDrift(ctx context.Context, sub *submission) driftMerge {
-	snap := d.snapshot()
-	m := driftMerge{findDrift(snap, sub.stack), rollout.Specs{}, rollout.Specs{}, map[string]bool{}}
+	snap := d.State()
+	m := driftMerge{drift.Scan(snap, sub.stack), rollout.Specs{}, rollout.Specs{}, map[string]bool{}}
 	request := drift.Request{Cause: sub.cause, MayWiden: slices.Contains(sub.Allow, shoalapi.AllowRestrictions)}
 	if !drift.Merges(sub.cause) {
 		return m
 	}
 
 	if sub.cause == transition.VariableChange {
-		sub.abandoned = m.listAbandoned(snap, sub.BasedOn)
+		sub.abandoned = m.ListAbandoned(snap, sub.BasedOn)
 	}
 
 	request.IsStackStopped = isStackStopped(snap, sub.stack)
@@ -121,10 +101,10 @@ func (d draft) keepDrift(ctx context.Context, sub *submission) driftMerge {
 	sub.Services = nil
 	for _, service := range submitted {
 		name := service.Spec.Name
-		known := m.services[name]
-		live, exists := findInStack(snap, sub.stack, name)
+		known := m.Services[name]
+		live, exists := snap.StackService(sub.stack, name)
 		switch {
-		case exists && len(m.changes[name]) > 0 && known.Deployed != nil:
+		case exists && len(m.Changes[name]) > 0 && known.Deployed != nil:
 			// Only the deployed template tells whether the service has had this version's additions.
 			deployed := cluster.ShallowCopy(live)
 			deployed.Spec = *known.Deployed
@@ -136,7 +116,7 @@ func (d draft) keepDrift(ctx context.Context, sub *submission) driftMerge {
 			known = drift.Service{Live: sub.restore.Point.LastSpecs[name]}
 		}
 
-		own := control.WithStoredDefaults(*withNetworkIDs(snap, &service.Spec, live))
+		own := control.WithStoredDefaults(*drift.WithNetworkIDs(snap, &service.Spec, live))
 		if sub.cause == transition.VariableChange && awaited[name] {
 			own = keepMigrationIdle(known, own)
 		}
@@ -164,8 +144,8 @@ func (d draft) keepDrift(ctx context.Context, sub *submission) driftMerge {
 	return m
 }
 
-// addKeptRestrictions gives the submitted specs the restrictions by hand of removed services. The revision records the
-// specs without them, so they are changes by hand again.
+// addKeptRestrictions gives the submitted specs the manual restrictions of removed services. The revision records the
+// specs without them, so they are manual changes again.
 func (m driftMerge) addKeptRestrictions(snap *store.Snapshot, sub *submission) error {
 	unrestricted, err := sub.reapplySavedRestrictions(snap)
 	for name, spec := range unrestricted {
@@ -175,26 +155,6 @@ func (m driftMerge) addKeptRestrictions(snap *store.Snapshot, sub *submission) e
 		m.merged[name] = control.WithStoredDefaults(sub.specs()[name])
 	}
 	return err
-}
-
-// listAbandoned names the services that only revisions after base have, none of which went live. A change of variables
-// takes the other services back to base, and these would go on running the failed code beside them. A service stays if
-// it has data, or somebody has changed it.
-func (h *stackDrift) listAbandoned(snap *store.Snapshot, base int) (names []string) {
-	config, err := findRollback(snap, h.stack.ID, base)
-	if err != nil || h.stack.LastServed().Number != base {
-		return nil
-	}
-
-	inBase := readRevision(config).Services
-	for name, known := range h.services {
-		_, isInBase := inBase[name]
-		isUntouched := known.Deployed != nil && known.Live != nil && len(h.changes[name]) == 0
-		if !isInBase && isUntouched && !homes.HasVolumes(&known.Live.TaskTemplate) {
-			names = append(names, name)
-		}
-	}
-	return names
 }
 
 // keepMigrationIdle returns the spec of a service whose completion others await, without tasks if a rollback has taken
@@ -235,13 +195,13 @@ func (s *submission) noteKept(known drift.Service, own, merged *swarm.ServiceSpe
 
 // warnOfRevertedImages names the services whose files ask for the return that an automatic rollback has refused, as
 // after a `git revert`. written holds the specs that the services get.
-func (s *submission) warnOfRevertedImages(snap *store.Snapshot, h *stackDrift, written rollout.Specs) {
+func (s *submission) warnOfRevertedImages(snap *store.Snapshot, h *drift.Report, written rollout.Specs) {
 	if !s.cause.IsDeploy() {
 		return
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(written)) {
-		known, spec := h.services[name], written[name]
+		known, spec := h.Services[name], written[name]
 		leavesFailedCode := known.KeptNewCode && datasafety.MayUpgradeData(nil, "", known.Live, &spec)
 		if !leavesFailedCode || known.Deployed == nil {
 			continue
@@ -269,8 +229,8 @@ func isStackStopped(snap *store.Snapshot, stack string) bool {
 	return true
 }
 
-// checkOwnSpecs takes the client's specs through the checks of a write, where the rehearsal has not seen them because
-// a change by hand has prevailed. The revision records them, and an admin may roll back to it. d has the rehearsal.
+// checkOwnSpecs takes the client's specs through the checks of a write, where the rehearsal has not seen them because a
+// manual change has prevailed. The revision records them, and an admin may roll back to it. d has the rehearsal.
 func (d draft) checkOwnSpecs(
 	ctx context.Context,
 	sub *submission,
@@ -290,12 +250,13 @@ func (d draft) checkOwnSpecs(
 		}
 
 		// What a kept restriction has replaced was in an earlier revision, which has passed the checks.
-		if m.restricted[name] || drift.IsCovered(&own, m.services[name].Deployed, written) {
+		if m.restricted[name] || drift.IsCovered(&own, m.Services[name].Deployed, written) {
 			continue
 		}
 
-		scratch, change := d.onStore(d.m.Store.Fork()), &cluster.ServiceChange{Name: name}
-		if _, err := scratch.writeService(ctx, sub.stack, r, change, own, sub.lookups[name]); err != nil {
+		scratch, change := draft{d.Scratch()}, &cluster.ServiceChange{Name: name}
+		if _, err := executor.WriteService(ctx, scratch.Draft, sub.stack, r, change, own,
+			sub.lookups[name]); err != nil {
 			return failedTo("check the files of service", name, err)
 		}
 		scratch.findInputs(ctx, sub, m, before)
@@ -303,8 +264,8 @@ func (d draft) checkOwnSpecs(
 	return nil
 }
 
-// listRecordedSpecs returns the specs for a submission's revision: those that its services get, without the changes by
-// hand. written has the former, and snap is the rehearsal.
+// listRecordedSpecs returns the specs for a submission's revision: those that its services get, without the manual
+// changes. written has the former, and snap is the rehearsal.
 func (m driftMerge) listRecordedSpecs(
 	ctx context.Context,
 	snap *store.Snapshot,
@@ -313,7 +274,7 @@ func (m driftMerge) listRecordedSpecs(
 ) rollout.Specs {
 	recorded, submitted := maps.Clone(written), sub.specs()
 	record := func(spec swarm.ServiceSpec) {
-		recorded[spec.Name] = asRecorded(visible.To(ctx), snap, policy.Fill(policy.For(snap, sub.stack), spec))
+		recorded[spec.Name] = history.AsRecorded(visible.To(ctx), snap, policy.Fill(policy.For(snap, sub.stack), spec))
 	}
 
 	for name, own := range m.own {
@@ -325,11 +286,11 @@ func (m driftMerge) listRecordedSpecs(
 		}
 	}
 
-	for name, changes := range m.changes {
+	for name, changes := range m.Changes {
 		_, isOwn := m.own[name]
 		_, isSubmitted := submitted[name]
-		known := m.services[name]
-		s, exists := findInStack(snap, sub.stack, name)
+		known := m.Services[name]
+		s, exists := snap.StackService(sub.stack, name)
 		switch keepsExistence := drift.KeepsExistence(sub.cause); {
 		case isOwn, isSubmitted && sub.cause != transition.ImageUpdate: // the spec is the command's
 		case known.Deployed == nil && keepsExistence:
@@ -353,26 +314,26 @@ func (m driftMerge) listRecordedSpecs(
 	return recorded
 }
 
-// report returns what becomes of each change by hand. before and after are the cluster state around the rehearsal.
+// report returns what becomes of each manual change. before and after are the cluster state around the rehearsal.
 func (m driftMerge) report(before, after *store.Snapshot, sub *submission) (all []shoalapi.HandChange) {
 	if sub.cause == transition.Comparison || sub.cause == transition.ImageUpdate { // neither has a plan of its own
 		return nil
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(m.changes)) {
+	for _, name := range slices.Sorted(maps.Keys(m.Changes)) {
 		var spec *swarm.ServiceSpec
-		if s, exists := findInStack(after, sub.stack, name); exists {
+		if s, exists := after.StackService(sub.stack, name); exists {
 			spec = &s.Spec
 		}
 
-		kept, undone := drift.SplitByOutcome(m.services[name], m.changes[name], spec)
+		kept, undone := drift.SplitByOutcome(m.Services[name], m.Changes[name], spec)
 		i := slices.IndexFunc(sub.Services, func(s shoalapi.SubmittedService) bool { return s.Spec.Name == name })
 		if i >= 0 && sub.cause == transition.Deploy {
 			// What a deploy leaves is in the files now, unless the client has taken it from the service.
 			isInFiles := func(c drift.Change) bool { return !c.IsImage() || !sub.Services[i].HasLiveImage }
 			kept = slices.DeleteFunc(kept, isInFiles)
 		}
-		all = slices.Concat(all, m.describe(before, name, kept, true), m.describe(before, name, undone, false))
+		all = slices.Concat(all, m.Describe(before, name, kept, true), m.Describe(before, name, undone, false))
 	}
 	return all
 }

@@ -8,6 +8,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/stack/history"
 )
 
 // keepEqualVersions leaves each submitted service the version of a secret or config that it has, if the submitted
@@ -15,8 +16,8 @@ import (
 // a new one, whose ID alone would replace the tasks.
 func (s *submission) keepEqualVersions(snap *store.Snapshot) {
 	for i, service := range s.Services {
-		old, exists := findInStack(snap, s.stack, service.Spec.Name)
-		if exists && len(fileReferences(&service.Spec)) > 0 {
+		old, exists := snap.StackService(s.stack, service.Spec.Name)
+		if exists && len(history.FileReferences(&service.Spec)) > 0 {
 			s.Services[i].Spec = *withEqualVersions(snap, &service.Spec, &old.Spec)
 		}
 	}
@@ -25,15 +26,15 @@ func (s *submission) keepEqualVersions(snap *store.Snapshot) {
 // withEqualVersions returns a copy of spec with those versions of other's secrets and configs that equal its own.
 func withEqualVersions(snap *store.Snapshot, spec, other *swarm.ServiceSpec) *swarm.ServiceSpec {
 	ids := map[fileName]string{}
-	for _, ref := range fileReferences(other) {
-		ids[fileName{ref.kind, ref.name}] = *ref.id
+	for _, ref := range history.FileReferences(other) {
+		ids[fileName{ref.Kind, ref.Name}] = *ref.Id
 	}
 
 	spec = cluster.CloneSpec(spec) // another attempt needs the submitted IDs
-	for _, ref := range fileReferences(spec) {
-		id := ids[fileName{ref.kind, ref.name}]
-		if id != *ref.id && readFile(snap, id).equals(readFile(snap, *ref.id)) {
-			*ref.id = id
+	for _, ref := range history.FileReferences(spec) {
+		id := ids[fileName{ref.Kind, ref.Name}]
+		if id != *ref.Id && readFile(snap, id).equals(readFile(snap, *ref.Id)) {
+			*ref.Id = id
 		}
 	}
 	return spec

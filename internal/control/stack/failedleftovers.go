@@ -12,9 +12,9 @@ import (
 	"shoal.dev/shoal/internal/control/transition"
 )
 
-// failedLeftovers is what failed revisions have left in place for the sake of the data, and a later revision leaves so.
-// That revision's outcome remembers it. Otherwise it would pass for changes by hand once the revision is live, and the
-// next deploy would undo them: it would start the old image on upgraded data.
+// failedLeftovers is the code of failed revisions that was not rolled back because of its data, and that a later
+// revision keeps. That revision's outcome records it. Otherwise it would look like drift once the revision is live, and
+// the next deploy would undo it: it would start the old image on upgraded data.
 type failedLeftovers struct {
 	// code and pruned become [cluster.Outcome.KeptCode] and [cluster.Outcome.Pruned].
 	code   map[string]string
@@ -23,14 +23,14 @@ type failedLeftovers struct {
 
 // carryLeftovers finds what a submission leaves of failed revisions, and takes that out of recorded, the specs of its
 // revision. written has the specs that the services get.
-func (s *submission) carryLeftovers(snap *store.Snapshot, h *stackDrift, written, recorded rollout.Specs) {
+func (s *submission) carryLeftovers(snap *store.Snapshot, h *drift.Report, written, recorded rollout.Specs) {
 	s.carried = failedLeftovers{}
 	if s.restore != nil {
 		s.carried.code = maps.Clone(s.restore.Point.KeptCode)
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(h.services)) {
-		known := h.services[name]
+	for _, name := range slices.Sorted(maps.Keys(h.Services)) {
+		known := h.Services[name]
 		spec, exists := written[name]
 		if known.WasPruned && !exists && drift.KeepsExistence(s.cause) {
 			s.carried.pruned = append(s.carried.pruned, name)

@@ -19,9 +19,12 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/operation"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/filelist"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -49,9 +52,9 @@ func (c *Controller) AllowFolderUse(ctx context.Context, stack string, use shoal
 	return c.control.Write(ctx, func(tx *store.Tx) error {
 		switch {
 		case !isBrowsing && !cluster.IsNamedLikeFolder(stack, name):
-			return refusal("volume %q holds no ./ mount of stack %s", name, stack)
+			return apierr.Refusal("volume %q holds no ./ mount of stack %s", name, stack)
 		case isAside && (!isBrowsing || action == "write"):
-			return refusal("the set-aside data %s is read-only", use.Volume)
+			return apierr.Refusal("the set-aside data %s is read-only", use.Volume)
 		}
 		if hasPerson {
 			if err := who.CheckFolder(tx.Snapshot, stack, name); err != nil {
@@ -66,9 +69,9 @@ func (c *Controller) AllowFolderUse(ctx context.Context, stack string, use shoal
 		n, exists := tx.Node(nodeID)
 		switch {
 		case mayCreate && tx.Preview(stack) != nil:
-			return refusal("a preview takes no large folder: mount less in compose.preview.yaml")
+			return apierr.Refusal("a preview takes no large folder: mount less in compose.preview.yaml")
 		case mayCreate && (!exists || !suitsStack(tx.Snapshot, stack, n, nil)):
-			return refusal("node %s cannot take a folder of stack %s", nodeID, stack)
+			return apierr.Refusal("node %s cannot take a folder of stack %s", nodeID, stack)
 		}
 
 		if hasPerson && slices.Contains([]string{"pull", "push", "read", "write", "remove"}, action) {
@@ -111,7 +114,7 @@ func suitsStack(snap *store.Snapshot, stack string, n *cluster.Node, constraints
 func (c *Controller) PlaceFolder(
 	ctx context.Context, stack string, p shoalapi.FolderPlacement,
 ) (*shoalapi.Builder, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err := cmp.Or(err, roles.Require(ctx, roles.Deploy, stack)); err != nil {
 		return nil, err
 	}
@@ -125,7 +128,7 @@ func (c *Controller) PlaceFolder(
 			return !n.HasAnswered || !isActive || !suitsStack(snap, stack, n.Node, p.Constraints)
 		})
 	if len(nodes) == 0 {
-		return nil, refusal("no active node meets the placement constraints %s", text.List(p.Constraints))
+		return nil, apierr.Refusal("no active node meets the placement constraints %s", text.List(p.Constraints))
 	}
 
 	rank := func(n operation.NodeVolumes) int {
@@ -152,9 +155,9 @@ func (c *Controller) IgnoreFiles(ctx context.Context, name string, r shoalapi.Ig
 	}
 
 	return c.control.Write(ctx, func(tx *store.Tx) error {
-		stack := loadStack(tx.Snapshot, name)
+		stack := history.LoadStack(tx.Snapshot, name)
 		if len(stack.Outcomes)+len(stack.Project.Folders)+len(tx.StackServices(name)) == 0 {
-			return notFound("stack", name)
+			return apierr.NotFound("stack", name)
 		}
 
 		// An ignored path would hold back an admin's change to the files of an admin-only service.
@@ -166,17 +169,17 @@ func (c *Controller) IgnoreFiles(ctx context.Context, name string, r shoalapi.Ig
 		}
 
 		action, project := "ignore", &stack.Project
-		project.Ignored = slices.DeleteFunc(slices.Clone(project.Ignored), isAmong(r.Paths))
+		project.Ignored = slices.DeleteFunc(slices.Clone(project.Ignored), strlist.Among(r.Paths))
 		if r.Undo {
 			action = "unignore"
 		} else {
-			project.Ignored = addSorted(project.Ignored, r.Paths...)
+			project.Ignored = strlist.AddSorted(project.Ignored, r.Paths...)
 		}
 		if err := checkProjectSize(*project); err != nil {
 			return err
 		}
 
-		putStack(tx, stack)
+		history.PutStack(tx, stack)
 		if hasPerson {
 			audit.Write(tx, who, cluster.Audit{
 				Action: action,
@@ -192,14 +195,15 @@ func (c *Controller) IgnoreFiles(ctx context.Context, name string, r shoalapi.Ig
 
 func checkProjectSize(p cluster.Project) error {
 	if encoded, _ := store.Marshal(p); len(encoded) > maxProjectSize {
-		return refusal("the stack's ./ mounts and ignored paths take more than %s: name fewer", text.Size(maxProjectSize))
+		return apierr.Refusal("the stack's ./ mounts and ignored paths take more than %s: name fewer",
+			text.Size(maxProjectSize))
 	}
 	return nil
 }
 
 // mergeProject returns a stack's project after a submission. It keeps the earlier folders that still have data.
 func (s *submission) mergeProject(snap *store.Snapshot) cluster.Project {
-	before := loadStack(snap, s.stack).Project
+	before := history.LoadStack(snap, s.stack).Project
 	if s.Project == nil {
 		return before
 	}
@@ -208,23 +212,13 @@ func (s *submission) mergeProject(snap *store.Snapshot) cluster.Project {
 	merged.WasNamedAfterFolder = before.WasNamedAfterFolder || s.IsNamedAfterFolder
 	merged.Folders, merged.Ignored = slices.Clone(merged.Folders), before.Ignored
 	for _, f := range before.Folders {
-		if merged.FindFolder(f.Path).Volume == "" && isTracked(snap, f.Volume) {
+		if merged.FindFolder(f.Path).Volume == "" && history.IsTracked(snap, f.Volume) {
 			merged.Folders = append(merged.Folders, f)
 		}
 	}
 
 	slices.SortFunc(merged.Folders, func(a, b cluster.Folder) int { return strings.Compare(a.Path, b.Path) })
 	return merged
-}
-
-// keepProjectOfRemoved returns what stays of a removed stack's project: all of it while it has data, or else nothing.
-func keepProjectOfRemoved(snap *store.Snapshot, stack *cluster.Stack) cluster.Project {
-	hasData := func(f cluster.Folder) bool { return isTracked(snap, f.Volume) }
-	isNeeded := stack.Project.BindsOn != "" || slices.ContainsFunc(stack.Project.Folders, hasData)
-	if isNeeded && snap.Preview(stack.ID) == nil {
-		return stack.Project
-	}
-	return cluster.Project{}
 }
 
 // findOtherProjects finds the stacks that have the data which a submission's new ./ mounts would show under Compose,
@@ -234,7 +228,7 @@ func (s *submission) findOtherProjects(ctx context.Context, snap *store.Snapshot
 		return nil
 	}
 
-	own, before := *s.Project, loadStack(snap, s.stack).Project
+	own, before := *s.Project, history.LoadStack(snap, s.stack).Project
 	isNew := len(snap.StackServices(s.stack)) == 0 && len(before.Folders) == 0
 	for other := range store.List[*cluster.Stack](snap) {
 		p := other.Project
@@ -245,11 +239,11 @@ func (s *submission) findOtherProjects(ctx context.Context, snap *store.Snapshot
 		}
 
 		p.Folders = slices.DeleteFunc(slices.Clone(p.Folders), func(f cluster.Folder) bool {
-			return !isTracked(snap, f.Volume)
+			return !history.IsTracked(snap, f.Volume)
 		})
 		startsEmpty := func(f cluster.Folder) bool {
 			now := own.FindFolder(f.Path).Volume
-			return now != "" && !isTracked(snap, now)
+			return now != "" && !history.IsTracked(snap, now)
 		}
 
 		hasRemotes := len(p.Origin.Remotes) > 0 && len(own.Origin.Remotes) > 0

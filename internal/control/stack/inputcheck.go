@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/variables"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -29,9 +30,9 @@ const labelFileImage = "com.docker.stack.image"
 
 // findInputs adds to sub.inputs. before is the cluster state without the submission, and d has all of it.
 func (d draft) findInputs(ctx context.Context, sub *submission, m driftMerge, before *store.Snapshot) {
-	after := d.snapshot()
-	hasPlaceholders := d.m.IsFork() && sub.IsUnfinished // they would look like changes of host folders
-	isRestricted := !actsAsAdmin(ctx) || after.Preview(sub.stack) != nil
+	after := d.State()
+	hasPlaceholders := d.Manager.IsFork() && sub.IsUnfinished // they would look like changes of host folders
+	isRestricted := !roles.ActsAsAdmin(ctx) || after.Preview(sub.stack) != nil
 	if hasPlaceholders || isRestricted || sub.cause == transition.Comparison {
 		return
 	}
@@ -81,7 +82,8 @@ func (d draft) checkInputs(
 	found, err := sub.inputs.Judge(sub.stack, sub.Allow, isAttended)
 	accepts = err == nil && len(found) > 0
 
-	if sub.ListsLosses && d.m.IsFork() { // also accepted ones, since the console compares its plans before and after
+	// A plan also lists the accepted inputs, since the console compares its plans before and after.
+	if sub.ListsLosses && d.Manager.IsFork() {
 		sub.out.Findings = append(sub.out.Findings, found...)
 		return accepts, nil
 	}
@@ -105,53 +107,24 @@ func (s *submission) findOperatorFiles() *control.OperatorInput {
 	}
 }
 
-// listAwaited returns the variables of a record that can hold up a change of an admin-only service.
-func listAwaited(record *cluster.Variables) (ids []cluster.VariableID) {
-	for _, v := range record.Unaccepted {
-		ids = append(ids, v.VariableID)
-	}
-	return ids
-}
-
-// describeAwaited returns a reminder if a stack with an admin-only service has unaccepted variables.
-func describeAwaited(snap *store.Snapshot, stack string) []string {
-	awaited := listAwaited(snap.Variables(stack, false))
-	isAdminOnly := func(s *cluster.Service) bool { return roles.CheckConfined(snap, &s.Spec) != nil }
-	if len(awaited) == 0 || !slices.ContainsFunc(snap.StackServices(stack), isAdminOnly) {
-		return nil
-	}
-
-	return []string{fmt.Sprintf("An operator's change of %s awaits acceptance, and can hold up changes to admin-only "+
-		"services: an admin runs 'shoal env accept -p %s'.", listVariableIDs(awaited), stack)}
-}
-
 // explainToOperator adds the likely cause to the refusal of an operator's submission. One stored value that changes an
 // admin-only service makes every deploy fail, also of other changes.
 func (s *submission) explainToOperator(snap *store.Snapshot, err error) error {
-	awaited := listAwaited(snap.Variables(s.stack, false))
+	awaited := variables.ListAwaited(snap.Variables(s.stack, false))
 	if !errdefs.IsPermissionDenied(err) || !s.isFromFiles() || len(awaited) == 0 {
 		return err
 	}
 
 	hint := fmt.Sprintf("If the cause is what operators have stored for %s, undo that with "+
 		"'shoal env set --no-deploy' or 'shoal env rm --no-deploy', or ask an admin to deploy the stack.",
-		listVariableIDs(awaited))
+		variables.ListVariableIDs(awaited))
 	return fmt.Errorf("%w\n%s", err, text.Fill(strings.SplitAfter(hint, " "), "", ""))
 }
 
-// listVariableIDs names some variables in a message.
-func listVariableIDs(ids []cluster.VariableID) string {
-	var names []string
-	for _, id := range ids {
-		names = append(names, id.String())
-	}
-	return text.ListSome(names, 10)
-}
-
 // findKeptSettings adds what a service that becomes admin-only keeps from the time when operators could change it:
-// changes by hand, and an image that the client has taken from the service.
+// manual changes, and an image that the client has taken from the service.
 func (s *submission) findKeptSettings(before, after *store.Snapshot, spec *swarm.ServiceSpec, m driftMerge) {
-	old, existed := findInStack(before, s.stack, spec.Name)
+	old, existed := before.StackService(s.stack, spec.Name)
 	if !existed || roles.CheckConfined(after, spec) == nil || control.VouchesFor(before, &old.Spec, spec) {
 		return
 	}

@@ -10,17 +10,23 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stack/drift"
+	"shoal.dev/shoal/internal/control/stack/executor"
+	"shoal.dev/shoal/internal/control/stack/history"
+	"shoal.dev/shoal/internal/control/stack/maintenance"
 	"shoal.dev/shoal/internal/control/stack/operation"
 	"shoal.dev/shoal/internal/control/stack/restorepoint"
 	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/control/stack/variables"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // Stack returns the state of a stack; see [shoalapi.PathStack].
 func (c *Controller) Stack(ctx context.Context, name string, isBrief bool) (*shoalapi.Stack, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -49,29 +55,29 @@ func InspectStack(
 		return &out
 	}
 
-	stack := loadStack(snap, name)
-	outcomes := markReplaced(listOutcomes(snap, stack))
-	out.RollbackTarget, out.IsProtected = findRollbackTarget(outcomes), stack.IsProtected
+	stack := history.LoadStack(snap, name)
+	outcomes := history.MarkReplaced(history.ListOutcomes(snap, stack))
+	out.RollbackTarget, out.IsProtected = history.FindRollbackTarget(outcomes), stack.IsProtected
 
 	out.Project = stack.Project
-	out.Maintenance = inspectMaintenance(snap, name)
+	out.Maintenance = maintenance.Inspect(snap, name)
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
 	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, measured.Reports, name),
 		describeBypasses(snap, name), describeOpenDatabases(snap, name),
-		describeAwaited(snap, name), describeOperations(reader, snap, name))
+		variables.DescribeAwaited(snap, name), describeOperations(reader, snap, name))
 
 	var blockedRoutes map[string][]string
 	if !isBrief {
 		blockedRoutes = control.DescribeBlockedRoutes(reader, snap, name)
-		out.ChangesByHand = findDrift(snap, name).listUndoneByDeploy(snap)
+		out.ChangesByHand = drift.Scan(snap, name).ListUndoneByDeploy(snap)
 		out.Alerts = listFiringAlerts(reader, snap, name, now)
 	}
 
-	out.HasVariables, out.Sleep = hasVariables(snap, name), describeSleep(snap, name, now)
+	out.HasVariables, out.Sleep = variables.Exist(snap, name), describeSleep(snap, name, now)
 	revisions := make([]cluster.Revision, len(outcomes))
 	for i, config := range snap.Revisions(name) {
 		if !isBrief {
-			revisions[i] = readRevision(config)
+			revisions[i] = history.ReadRevision(config)
 		}
 
 		out.Revisions = append(out.Revisions, shoalapi.StackRevision{
@@ -84,7 +90,7 @@ func InspectStack(
 	}
 
 	out.Source = describeSource(snap, stack, outcomes)
-	if findSuccessor(snap, stack) != nil {
+	if executor.FindSuccessor(snap, stack) != nil {
 		stack.Rollout = nil
 	}
 	view := rollout.NewView(snap, stack, now)
@@ -92,13 +98,13 @@ func InspectStack(
 	if n := len(out.Revisions); n > 0 && stack.Rollout != nil && stack.Latest().State == cluster.RevisionSuperseded {
 		// The end of a rollout does not interrupt a migration, which may have succeeded since.
 		latest := &out.Revisions[n-1]
-		latest.Migrated = addSorted(slices.Clone(latest.Migrated), view.ListMigrated()...)
+		latest.Migrated = strlist.AddSorted(slices.Clone(latest.Migrated), view.ListMigrated()...)
 	}
 
-	history := restorepoint.ReadHistory(snap, name, interpreter{})
-	out.Checkpoints = history.DescribeCheckpoints()
+	timeline := restorepoint.ReadHistory(snap, name)
+	out.Checkpoints = timeline.DescribeCheckpoints()
 	if !isBrief {
-		out.Timeline = history.Timeline()
+		out.Timeline = timeline.Timeline()
 	}
 
 	var unstarted []string
@@ -146,7 +152,7 @@ func describeSource(snap *store.Snapshot, stack *cluster.Stack, outcomes []clust
 	var revision cluster.Revision
 	for i, config := range slices.Backward(snap.Revisions(stack.ID)) {
 		if !outcomes[i].WentBack {
-			revision = readRevision(config)
+			revision = history.ReadRevision(config)
 			break
 		}
 	}
@@ -186,7 +192,7 @@ func findRevisionOf(snap *store.Snapshot, s *cluster.Service, outcomes []cluster
 	spec, number := s.SpecInForce(), 0
 	for i, r := range slices.Backward(all) {
 		switch {
-		case spec == nil || !hasSpecOf(snap, r, spec):
+		case spec == nil || !history.HasSpecOf(snap, r, spec):
 		case outcomes[i].WentBack: // only if the service has stayed
 			number = cmp.Or(number, outcomes[i].Number)
 		default:

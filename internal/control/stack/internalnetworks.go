@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/exposure"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 // Under Compose, a container whose networks are all internal publishes no port, and has no outbound access. A swarm
@@ -46,7 +47,7 @@ func (s *submission) keepInternalServicesClosed(snap *store.Snapshot, olds []*cl
 		switch {
 		case isChosen:
 		case old != nil && policy.Fill(nil, old.Spec).Labels[cluster.LabelEgress] == noEgress:
-			// Even without a port or a route, since the label's removal would count as a loss.
+			// Even without a port or a route, since the label's removal would count as a destructive change.
 			s.closeEgress(spec, ofPolicy)
 		case !control.JoinsMesh(spec), ofPolicy == noEgress:
 		case hadOutbound || !cluster.IsComposeMode(spec.Labels):
@@ -92,8 +93,8 @@ func (s *submission) checkInternalPorts(spec, open *swarm.ServiceSpec) error {
 		switch {
 		case isMeantForShoal(spec, port):
 		case open == nil || !slices.ContainsFunc(cluster.PortsOf(open), isSame):
-			return refusal("%s would publish port %d, %s", spec.Name, number, problem)
-		case !isMeantForShoal(open, port): // or it was closed by hand
+			return apierr.Refusal("%s would publish port %d, %s", spec.Name, number, problem)
+		case !isMeantForShoal(open, port): // or it was closed manually
 			s.report(check.NetworkSetting, "%s publishes port %d, %s", spec.Name, number, problem)
 		}
 	}

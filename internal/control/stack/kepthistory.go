@@ -7,6 +7,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/stack/history"
 )
 
 // `compose down` keeps the history of a stack with data. Until the next deploy, the history is hidden, so that a
@@ -14,17 +15,17 @@ import (
 
 // keepHistory ends a stack's removal and its rollout, and hides its revisions.
 func (d draft) keepHistory(ctx context.Context, name string) error {
-	if err := d.removeLateServices(ctx, name); err != nil || d.snapshot().IsDown(name) {
+	if err := d.removeLateServices(ctx, name); err != nil || d.State().IsDown(name) {
 		return err
 	}
 
-	stack := loadStack(d.snapshot(), name)
+	stack := history.LoadStack(d.State(), name)
 	if stack.IsRollingOut() {
 		stack.Latest().State, stack.Latest().Reason = cluster.RevisionSuperseded, "the stack was removed"
 	}
 
 	stack.KeptHistory = &cluster.KeptHistory{
-		Outcomes:     listOutcomes(d.snapshot(), stack),
+		Outcomes:     history.ListOutcomes(d.State(), stack),
 		States:       stack.States,
 		RemovedSpecs: stack.RemovedSpecs,
 	}
@@ -33,7 +34,7 @@ func (d draft) keepHistory(ctx context.Context, name string) error {
 	}
 
 	stack.Outcomes = nil
-	d.put(func(tx *store.Tx) { putStack(tx, stack) })
+	d.Put(func(tx *store.Tx) { history.PutStack(tx, stack) })
 	return nil
 }
 
@@ -46,8 +47,8 @@ func (d draft) resumeHistory(stack *cluster.Stack) {
 
 	stack.Outcomes, stack.States, stack.RemovedSpecs = kept.Outcomes, kept.States, kept.RemovedSpecs
 	stack.KeptHistory = nil
-	d.put(func(tx *store.Tx) { putStack(tx, stack.Clone().(*cluster.Stack)) })
-	stack.Meta = loadStack(d.snapshot(), stack.ID).Meta // the deploy writes the record again
+	d.Put(func(tx *store.Tx) { history.PutStack(tx, stack.Clone().(*cluster.Stack)) })
+	stack.Meta = history.LoadStack(d.State(), stack.ID).Meta // the deploy writes the record again
 }
 
 // noteRemovedSpecs adds the services that are about to be removed to a stack's [cluster.Stack.RemovedSpecs].
@@ -57,13 +58,13 @@ func noteRemovedSpecs(snap *store.Snapshot, stack *cluster.Stack, services []*cl
 		return
 	}
 
-	deployed := readRevision(config).Services
+	deployed := history.ReadRevision(config).Services
 	for _, s := range services {
 		if s.SpecInForce() == nil {
 			continue
 		}
 
-		spec, differs := findSpecThatRan(snap, s, deployed)
+		spec, differs := history.FindSpecThatRan(snap, s, deployed)
 		delete(stack.RemovedSpecs, spec.Name)
 		if _, isPart := deployed[spec.Name]; differs && isPart {
 			if stack.RemovedSpecs == nil {

@@ -15,11 +15,11 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/destructive"
-	"shoal.dev/shoal/internal/control/stack/drift"
 	"shoal.dev/shoal/internal/control/stack/exposure"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -79,8 +79,9 @@ func (s *submission) bindNewDatabases(ctx context.Context, before *store.Snapsho
 					"list its clients in the label %s, and deploy with --unlock %[3]s",
 					spec.Name, program, address, cluster.LabelPublishFrom)
 			default:
-				return refusal("%s would publish %s's port %d to everybody: give the port a number on the nodes, "+
-					"or list its clients in the label %s", spec.Name, program, p.TargetPort, cluster.LabelPublishFrom)
+				return apierr.Refusal(
+					"%s would publish %s's port %d to everybody: give the port a number on the nodes, "+
+						"or list its clients in the label %s", spec.Name, program, p.TargetPort, cluster.LabelPublishFrom)
 			}
 		}
 	}
@@ -134,31 +135,6 @@ func findSpec(snap *store.Snapshot, service string) *swarm.ServiceSpec {
 	return nil
 }
 
-// storeLocksBeforeUndo keeps closed what a failed revision has closed, if its undo gives the address to another
-// service. It returns a sentence, or none, on what then responds with 503.
-func (d draft) storeLocksBeforeUndo(stack string, undo []*cluster.ServiceChange) []string {
-	var back []swarm.ServiceSpec
-	after := control.StackSpecs(d.snapshot(), stack)
-	for _, c := range undo {
-		delete(after, c.Name)
-		if c.Spec != nil {
-			back, after[c.Name] = append(back, *c.Spec), *c.Spec
-		}
-	}
-	if len(back) == 0 || !d.snapshot().UpgradeIsFinished() {
-		return nil
-	}
-
-	d.putAll(exposure.StoreBeforeUndo(d.snapshot(), stack, back))
-	blocked := exposure.ListBlocked(d.snapshot(), stack, slices.Collect(maps.Values(after)))
-	if len(blocked) == 0 {
-		return nil
-	}
-	return []string{fmt.Sprintf("The earlier version lacks the check of %s, which responds with 503. "+
-		"To open it, run: %s",
-		text.List(blocked), shoalapi.FormatUnlockCommand(stack, blocked...))}
-}
-
 // Unlock is [control.Control.Unlock].
 func (c *Controller) Unlock(ctx context.Context, r shoalapi.UnlockRequest) (*shoalapi.Unlocked, error) {
 	return c.control.Unlock(ctx, r)
@@ -168,17 +144,6 @@ func (c *Controller) Unlock(ctx context.Context, r shoalapi.UnlockRequest) (*sho
 func (s *submission) hasInFiles(name string) bool {
 	isNamed := func(service shoalapi.SubmittedService) bool { return service.Spec.Name == name }
 	return slices.ContainsFunc(s.Services, isNamed) || slices.Contains(s.Keep, name)
-}
-
-// findReopened returns a loss for the ports and routes that were closed by hand, and that the specs bring back.
-func (h *stackDrift) findReopened(live, specs rollout.Specs) []destructive.Change {
-	deployed := rollout.Specs{}
-	for name, changes := range h.changes {
-		if slices.ContainsFunc(changes, func(c drift.Change) bool { return c.Kind == shoalapi.DriftRestriction }) {
-			deployed[name] = *h.services[name].Deployed
-		}
-	}
-	return destructive.FindReopened(deployed, live, specs)
 }
 
 // describeSignIn reports whether all visitors of a service must sign in, and whether some paths are exempt from that.

@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 // maxDeployPorts keeps a deploy within one entry of the Raft log, where each port takes about 510 bytes.
@@ -33,7 +34,7 @@ func (s *submission) checkPortCount(snap *store.Snapshot) error {
 	}
 
 	if wanted > max(had, maxDeployPorts) {
-		return invalidArgument("stack %s has %d ports on the routing mesh, and a deploy may have %d: "+
+		return apierr.Invalid("stack %s has %d ports on the routing mesh, and a deploy may have %d: "+
 			"use a smaller range, or network_mode: host", s.stack, wanted, maxDeployPorts)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/stack/executor"
 	"shoal.dev/shoal/internal/control/stack/operation"
 	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/wait"
@@ -54,7 +55,7 @@ func (c *Controller) RunOperations(ctx context.Context, records *store.Store, en
 			began := time.Now()
 			turn := findOperationTurn(records.Snapshot(), op, records.Now())
 			if op.IsRunning() {
-				rest = max(rest+restFactor*time.Since(began), minRolloutRest)
+				rest = max(rest+executor.RestFactor*time.Since(began), executor.MinRolloutRest)
 			}
 
 			if turn.WaitsFor == "" || turn.Failure != "" {
@@ -73,17 +74,17 @@ func (c *Controller) RunOperations(ctx context.Context, records *store.Store, en
 			}
 
 			if turn.WaitsFor == "" || turn.Failure != "" || len(turn.LateTasks) > 0 {
-				turn.ChangesAt = records.Now().Add(rolloutRetry)
+				turn.ChangesAt = records.Now().Add(executor.RolloutRetry)
 			}
 			next = order.Earliest(next, turn.ChangesAt)
 		}
 
 		var timer <-chan time.Time
 		if !next.IsZero() {
-			timer = time.After(min(next.Sub(records.Now()), rolloutRecheck))
+			timer = time.After(min(next.Sub(records.Now()), executor.RolloutRecheck))
 		}
 
-		_ = wait.Sleep(ctx, min(rest, maxRolloutRest)) // the loop ends with ctx
+		_ = wait.Sleep(ctx, min(rest, executor.MaxRolloutRest)) // the loop ends with ctx
 		_ = watcher.Await(ctx, timer, func(e store.Event) bool {
 			return rest > 0 || e.Reset || e.Kind == cluster.KindOperation
 		})
@@ -109,8 +110,8 @@ func (c *Controller) takeOperationTurn(ctx context.Context, op *cluster.Operatio
 			return d.advanceOperation(ctx, op.ID)
 		}
 
-		if stored, exists := store.Get[*cluster.Operation](d.snapshot(), op.ID); exists {
-			d.put(func(tx *store.Tx) { tx.Write(store.Delete(stored)) })
+		if stored, exists := store.Get[*cluster.Operation](d.State(), op.ID); exists {
+			d.Apply(store.Delete(stored))
 		}
 		return nil
 	})
@@ -132,7 +133,7 @@ func (c *Controller) deleteVolume(
 
 	record := func(ctx context.Context, d draft) error { return d.recordDeletion(ctx, op, step, failure) }
 	for ctx.Err() == nil && c.inOneGroup(ctx, record) != nil {
-		_ = wait.Sleep(ctx, rolloutRetry) // the loop ends with ctx
+		_ = wait.Sleep(ctx, executor.RolloutRetry) // the loop ends with ctx
 	}
 }
 
@@ -156,12 +157,12 @@ func (d draft) recordDeletion(
 	step cluster.OperationStep,
 	failure error,
 ) error {
-	stored, exists := store.Get[*cluster.Operation](d.snapshot(), began.ID)
+	stored, exists := store.Get[*cluster.Operation](d.State(), began.ID)
 	if !exists || !stored.IsRunning() || stored.Made != began.Made {
 		return nil
 	}
 
-	for v := range d.snapshot().VolumesByName(step.Name) {
+	for v := range d.State().VolumesByName(step.Name) {
 		if failure == nil && v.Home == step.ID {
 			failure = d.ForgetVolume(ctx, cluster.VolumeRequest{Volume: v.ID})
 		}
@@ -172,10 +173,10 @@ func (d draft) recordDeletion(
 		d.endOperation(op, operation.Turn{Failure: failedTo("remove volume", step.Name+" on "+step.Node,
 			failure).Error()})
 	} else {
-		op.Made, op.MovedAt = op.Made+1, d.m.Store.Now()
-		d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(op)) })
+		op.Made, op.MovedAt = op.Made+1, d.Now()
+		d.Apply(store.PutSpec(op))
 	}
-	return ctx.Err() // or the end of a term would pass for a failure
+	return ctx.Err() // a lost leadership must not be stored as a failure
 }
 
 func killTasks(ctx context.Context, tasks []*cluster.Task, engines Engines) {

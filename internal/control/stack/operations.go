@@ -19,9 +19,12 @@ import (
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/executor"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/operation"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 const (
@@ -42,7 +45,7 @@ func (c *Controller) Operate(
 		return nil, err
 	}
 	if stack == "" {
-		return nil, invalidArgument("invalid stack name: %q", stack)
+		return nil, apierr.Invalid("invalid stack name: %q", stack)
 	}
 
 	if r.OnlyPlans {
@@ -66,14 +69,14 @@ func (c *Controller) writeOperation(
 	stack string,
 	r shoalapi.OperationRequest,
 ) (*shoalapi.OperationPlan, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	var nodes []operation.NodeVolumes
 	if r.Removal.DeletesVolumes && snap.Preview(stack) == nil { // a preview's own job deletes its volumes
-		if !actsAsAdmin(ctx) {
+		if !roles.ActsAsAdmin(ctx) {
 			return nil, errdefs.ErrPermissionDenied.WithMessage(
 				"deleting volumes requires the admin role: leave out --volumes, or ask an admin")
 		}
@@ -95,7 +98,7 @@ func (c *Controller) writeOperation(
 	// An earlier attempt of this request was applied, and its leader was lost before it answered.
 	op, exists := store.Get[*cluster.Operation](m.Store.Snapshot(), id)
 	if !exists {
-		return nil, notFound("operation", id)
+		return nil, apierr.NotFound("operation", id)
 	}
 	return &shoalapi.OperationPlan{ID: id, Stages: op.Stages, Progress: describeProgress(op)}, nil
 }
@@ -107,7 +110,7 @@ func (d draft) operate(
 	r shoalapi.OperationRequest,
 	nodes []operation.NodeVolumes,
 ) (*shoalapi.OperationPlan, error) {
-	before, now := d.snapshot(), d.m.Store.Now()
+	before, now := d.State(), d.Now()
 	state := describeForOperation(ctx, before, stack, now)
 	state.Nodes = nodes
 	plan, err := operation.Plan(state, r)
@@ -145,7 +148,7 @@ func (d draft) operate(
 	}
 
 	plan.Findings = append(plan.Findings, found...)
-	if d.m.IsFork() {
+	if d.Manager.IsFork() {
 		plan.Progress = shoalapi.OperationProgress{HasEnded: true, Made: len(op.Steps()),
 			Failure: strings.Join(failures, "\n")}
 		return &plan, nil
@@ -155,7 +158,7 @@ func (d draft) operate(
 		return nil, err
 	}
 
-	op, _ = store.Get[*cluster.Operation](d.snapshot(), id)
+	op, _ = store.Get[*cluster.Operation](d.State(), id)
 	plan.ID, plan.Progress = id, describeProgress(op)
 	return &plan, nil
 }
@@ -184,8 +187,8 @@ func judgeAll(caller check.Caller, findings []shoalapi.PlanFinding) (judged []sh
 
 // describeForOperation returns what a plan needs to know of a stack.
 func describeForOperation(ctx context.Context, snap *store.Snapshot, name string, now time.Time) operation.State {
-	stack := loadStack(snap, name)
-	outcomes := listOutcomes(snap, stack)
+	stack := history.LoadStack(snap, name)
+	outcomes := history.ListOutcomes(snap, stack)
 	state := operation.State{
 		Snap:     snap,
 		Now:      now,
@@ -211,7 +214,7 @@ func describeForOperation(ctx context.Context, snap *store.Snapshot, name string
 // beginOperation stores an operation in the place of those that it contradicts, and makes the steps that are due.
 func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoalapi.OperationRequest) (err error) {
 	who, isPerson := roles.PersonFrom(ctx)
-	op.Author, err = authorOf(d.snapshot(), who, op.Stack)
+	op.Author, err = executor.AuthorOf(d.State(), who, op.Stack)
 	if err != nil {
 		return err
 	}
@@ -224,7 +227,7 @@ func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoa
 	}
 
 	d.supersedeOperations(op.Stack, services, op.Action, "a "+describeOperation(op.Action))
-	running, ended := listOperations(d.snapshot(), op.Stack)
+	running, ended := listOperations(d.State(), op.Stack)
 	if len(running) >= maxOperations {
 		return errdefs.ErrResourceExhausted.WithMessage(
 			"stack " + op.Stack + " has too many operations under way: wait until one has ended")
@@ -243,8 +246,8 @@ func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoa
 		entry.Detail = strings.Join(services, ", ")
 	}
 
-	d.put(func(tx *store.Tx) {
-		deleteAll(tx, ended[:max(0, len(ended)-maxOperations)])
+	d.Put(func(tx *store.Tx) {
+		store.DeleteAll(tx, ended[:max(0, len(ended)-maxOperations)])
 		tx.Write(store.Create(op))
 		if isPerson {
 			audit.Write(tx, who, entry)
@@ -278,7 +281,7 @@ func describeOperations(reader visible.View, snap *store.Snapshot, stack string)
 
 // listOperations returns a stack's operations. Of those that have ended, the oldest comes first.
 func listOperations(snap *store.Snapshot, stack string) (running, ended []*cluster.Operation) {
-	for _, op := range listOfStack[*cluster.Operation](snap, stack) {
+	for _, op := range store.ListOfStack[*cluster.Operation](snap, stack) {
 		if op.IsRunning() {
 			running = append(running, op)
 		} else {
@@ -293,7 +296,7 @@ func listOperations(snap *store.Snapshot, stack string) (running, ended []*clust
 // supersedeOperations ends the running operations that want the opposite for one of the services. Otherwise a stop
 // that waits for its first stage would go on to the database after a start has reported success.
 func (d draft) supersedeOperations(stack string, services []string, action cluster.OperationAction, successor string) {
-	running, _ := listOperations(d.snapshot(), stack)
+	running, _ := listOperations(d.State(), stack)
 	for _, op := range running {
 		steps := op.Steps()
 		if op.Action == cluster.OperationRemove { // a new service of the same name has other tasks
@@ -312,8 +315,8 @@ func (d draft) supersedeOperations(stack string, services []string, action clust
 
 // settleOperations refuses a new revision during a stack's removal, and lets a deploy end a stop that is under way.
 func (d draft) settleOperations(sub *submission) error {
-	if operation.IsBeingRemoved(d.snapshot(), sub.stack) {
-		return refusal("%s", operation.DescribeRemoval(sub.stack))
+	if operation.IsBeingRemoved(d.State(), sub.stack) {
+		return apierr.Refusal("%s", operation.DescribeRemoval(sub.stack))
 	}
 
 	// The other causes keep a service stopped.
@@ -351,12 +354,12 @@ func (c *Controller) AwaitOperation(ctx context.Context, stack, id string, made 
 		op, exists := store.Get[*cluster.Operation](snap, id)
 		switch {
 		case !exists || op.Stack != stack:
-			return nil, notFound("operation", id)
+			return nil, apierr.NotFound("operation", id)
 		case !op.IsRunning():
 			return new(describeProgress(op)), nil
 		case op.Made > made || m.Store.WaitIndex(ctx, snap.Index()+1) != nil:
 			progress := describeProgress(op)
-			progress.WaitsFor = asOutcomeText(snap, stack, operation.NextTurn(snap, op, m.Store.Now()).WaitsFor)
+			progress.WaitsFor = history.OutcomeText(snap, stack, operation.NextTurn(snap, op, m.Store.Now()).WaitsFor)
 			return &progress, nil
 		}
 	}

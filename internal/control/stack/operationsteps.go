@@ -19,7 +19,11 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/drift"
+	"shoal.dev/shoal/internal/control/stack/executor"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/operation"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 // maxOperationErrors bounds the errors that an operation's record keeps.
@@ -31,18 +35,18 @@ func (d draft) rehearseOperation(
 	ctx context.Context,
 	op *cluster.Operation,
 ) (found []shoalapi.PlanFinding, failures []string, _ error) {
-	before := d.snapshot()
+	before := d.State()
 	if err := checkRightToKill(ctx, before, op); err != nil {
 		return nil, nil, err
 	}
 
 	rehearsal := d
-	if !d.m.IsFork() {
-		rehearsal = d.onStore(d.m.Store.Fork())
+	if !d.Manager.IsFork() {
+		rehearsal = draft{d.Scratch()}
 	}
 
 	if op.Action == cluster.OperationRemove {
-		found = d.onStore(d.m.Store.Fork()).findAdminSettings(ctx, op)
+		found = draft{d.Scratch()}.findAdminSettings(ctx, op)
 	}
 
 	scratch := op.Clone().(*cluster.Operation)
@@ -57,7 +61,7 @@ func (d draft) rehearseOperation(
 		return nil, nil, err
 	}
 
-	after := rehearsal.snapshot()
+	after := rehearsal.State()
 	for _, old := range before.StackServices(op.Stack) {
 		if s, exists := store.Get[*cluster.Service](after, old.ID); exists {
 			found = append(found, destructive.Judge(check.Caller{},
@@ -65,7 +69,7 @@ func (d draft) rehearseOperation(
 		}
 	}
 	if op.Action == cluster.OperationRemove && before.Preview(op.Stack) == nil {
-		for _, r := range ListKeptRestrictions(after, op.Stack) {
+		for _, r := range drift.ListKeptRestrictions(after, op.Stack) {
 			found = append(found, operation.DescribeRestriction(r))
 		}
 	}
@@ -95,17 +99,18 @@ func checkRightToKill(ctx context.Context, snap *store.Snapshot, op *cluster.Ope
 // findAdminSettings finds the services that an operator may remove, but not create again: what an admin has allowed
 // ends with the service. It changes the draft, which must be thrown away.
 func (d draft) findAdminSettings(ctx context.Context, op *cluster.Operation) (found []shoalapi.PlanFinding) {
-	if actsAsAdmin(ctx) {
+	if roles.ActsAsAdmin(ctx) {
 		return nil
 	}
 
 	for _, step := range op.Steps() {
-		s, exists := store.Get[*cluster.Service](d.snapshot(), step.ID)
+		s, exists := store.Get[*cluster.Service](d.State(), step.ID)
 		if !exists || d.RemoveService(ctx, s.ID) != nil { // the rehearsal reports the error
 			continue
 		}
 
-		_, err := d.m.WriteService(ctx, nil, *cluster.CloneSpec(&s.Spec), control.UpdateOptions{}, control.Lookups{})
+		_, err := d.Manager.WriteService(ctx, nil, *cluster.CloneSpec(&s.Spec), control.UpdateOptions{},
+			control.Lookups{})
 		if errdefs.IsPermissionDenied(err) {
 			found = append(found, shoalapi.PlanFinding{
 				Code: check.AdminSettings,
@@ -118,24 +123,24 @@ func (d draft) findAdminSettings(ctx context.Context, op *cluster.Operation) (fo
 
 // advanceOperation makes the steps of an operation that are due, and ends it if none is left to wait for.
 func (d draft) advanceOperation(ctx context.Context, id string) error {
-	stored, exists := store.Get[*cluster.Operation](d.snapshot(), id)
+	stored, exists := store.Get[*cluster.Operation](d.State(), id)
 	if !exists || !stored.IsRunning() {
 		return nil
 	}
 
 	op := stored.Clone().(*cluster.Operation)
-	ctx = d.actAs(ctx, op.Author)
-	turn := operation.NextTurn(d.snapshot(), op, d.m.Store.Now())
-	switch refused := checkAuthor(d.snapshot(), op); {
+	ctx = executor.ActAs(ctx, d.Draft, op.Author)
+	turn := operation.NextTurn(d.State(), op, d.Now())
+	switch refused := checkAuthor(d.State(), op); {
 	case len(turn.Steps) == 0:
 	case op.Made > 0 && refused != nil:
 		turn.Failure = refused.Error()
 	default:
-		if err := d.makeSteps(ctx, op, fitIntoGroup(d.snapshot(), turn.Steps)); err != nil {
+		if err := d.makeSteps(ctx, op, fitIntoGroup(d.State(), turn.Steps)); err != nil {
 			turn.Failure = err.Error()
 		} else {
-			op.MovedAt = d.m.Store.Now()
-			turn = operation.NextTurn(d.snapshot(), op, op.MovedAt)
+			op.MovedAt = d.Now()
+			turn = operation.NextTurn(d.State(), op, op.MovedAt)
 		}
 	}
 
@@ -143,14 +148,14 @@ func (d draft) advanceOperation(ctx context.Context, id string) error {
 	case turn.Failure != "" || (turn.WaitsFor == "" && len(turn.Steps) == 0):
 		d.endOperation(op, turn)
 	case op.Made > stored.Made:
-		d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(op)) })
+		d.Apply(store.PutSpec(op))
 	}
-	return ctx.Err() // or the end of a term would pass for a refusal
+	return ctx.Err() // a lost leadership must not be stored as a refusal
 }
 
 // checkAuthor returns an error if an operation's author has lost the role for it.
 func checkAuthor(snap *store.Snapshot, op *cluster.Operation) error {
-	if hasLostRole(snap, &cluster.Rollout{Author: op.Author, BaseIndex: op.BaseIndex, StartedAt: op.CreatedAt},
+	if executor.HasLostRole(snap, &cluster.Rollout{Author: op.Author, BaseIndex: op.BaseIndex, StartedAt: op.CreatedAt},
 		op.Stack) {
 		return errors.New("the token or role with which " + op.Author.Name + " began it was revoked")
 	}
@@ -159,7 +164,7 @@ func checkAuthor(snap *store.Snapshot, op *cluster.Operation) error {
 
 // fitIntoGroup returns the first steps whose specs fit into a log entry. A removal writes no spec.
 func fitIntoGroup(snap *store.Snapshot, steps []cluster.OperationStep) []cluster.OperationStep {
-	room := maxGroupSpecs
+	room := executor.MaxGroupSpecs
 	for i, step := range steps {
 		if room <= 0 {
 			return steps[:i]
@@ -175,9 +180,9 @@ func fitIntoGroup(snap *store.Snapshot, steps []cluster.OperationStep) []cluster
 
 // endOperation records an operation's outcome.
 func (d draft) endOperation(op *cluster.Operation, last operation.Turn) {
-	op.EndedAt, op.DownNodes = d.m.Store.Now(), last.DownNodes
-	op.Failure = asOutcomeText(d.snapshot(), op.Stack, last.Failure)
-	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(op)) })
+	op.EndedAt, op.DownNodes = d.Now(), last.DownNodes
+	op.Failure = history.OutcomeText(d.State(), op.Stack, last.Failure)
+	d.Apply(store.PutSpec(op))
 }
 
 // makeSteps makes an operation's next steps, each with the checks of a single request, and counts them. As in Docker, a
@@ -185,7 +190,7 @@ func (d draft) endOperation(op *cluster.Operation, last operation.Turn) {
 func (d draft) makeSteps(ctx context.Context, op *cluster.Operation, steps []cluster.OperationStep) error {
 	ctx = audit.WithoutEntries(ctx) // the operation has one entry
 	requests := d
-	requests.Control, requests.m = d.WithChecksOfRequests(d.m)
+	requests.Control, requests.Manager = d.WithChecksOfRequests(d.Manager)
 
 	for len(steps) > 0 {
 		// Each removal compares the whole stack with its revision, so services go together.
@@ -206,7 +211,8 @@ func (d draft) makeSteps(ctx context.Context, op *cluster.Operation, steps []clu
 		case !isObject || errdefs.IsPermissionDenied(err):
 			return err
 		case len(op.Errors) < maxOperationErrors:
-			op.Errors = append(op.Errors, shorten(failedTo("remove "+string(step.Object), step.Name, err).Error()))
+			op.Errors = append(op.Errors, history.Shorten(failedTo("remove "+string(step.Object), step.Name,
+				err).Error()))
 		}
 		op.Made, steps = op.Made+1, steps[1:]
 	}
@@ -227,7 +233,7 @@ func listServiceRemovals(steps []cluster.OperationStep) (ids []string) {
 // removeAsPlanned removes those of a stack's services that still exist.
 func (d draft) removeAsPlanned(ctx context.Context, ids []string) error {
 	existing := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
-		_, exists := store.Get[*cluster.Service](d.snapshot(), id)
+		_, exists := store.Get[*cluster.Service](d.State(), id)
 		return !exists
 	})
 	if len(existing) == 0 {
@@ -246,8 +252,8 @@ func (d draft) makeStep(ctx context.Context, stack string, step cluster.Operatio
 	case step.Action == cluster.OperationKeep:
 		return d.KeepOrRemoveSecret(ctx, step.ID, func(*store.Snapshot, *cluster.Secret) string { return step.KeptFor })
 	case step.Object == cluster.KindStack && step.Action == cluster.OperationStart:
-		d.put(func(tx *store.Tx) {
-			for _, change := range idle.Wake(tx.Snapshot, stack, false, d.m.Store.Now()) {
+		d.Put(func(tx *store.Tx) {
+			for _, change := range idle.Wake(tx.Snapshot, stack, false, d.Now()) {
 				tx.Write(change)
 			}
 		})
@@ -273,12 +279,12 @@ func (d draft) makeStep(ctx context.Context, stack string, step cluster.Operatio
 
 // operateService gives a service the stored form of a start, a stop or a restart.
 func (d draft) operateService(ctx context.Context, step cluster.OperationStep) error {
-	s, exists := store.Get[*cluster.Service](d.snapshot(), step.ID)
+	s, exists := store.Get[*cluster.Service](d.State(), step.ID)
 	if !exists && step.Action == cluster.OperationStop {
 		return nil
 	}
 	if !exists {
-		return notFound("service", step.Name)
+		return apierr.NotFound("service", step.Name)
 	}
 
 	spec := cluster.CloneSpec(&s.Spec)
@@ -292,13 +298,13 @@ func (d draft) operateService(ctx context.Context, step cluster.OperationStep) e
 	default: // another command has started it since the plan
 		return nil
 	}
-	return d.m.OperateService(ctx, s, *spec)
+	return d.Manager.OperateService(ctx, s, *spec)
 }
 
 // removeRevisions removes a stack's revisions, which ends its rollout.
 func (d draft) removeRevisions(ctx context.Context, stack string) error {
 	err := d.removeLateServices(ctx, stack)
-	for _, config := range d.snapshot().Revisions(stack) {
+	for _, config := range d.State().Revisions(stack) {
 		err = cmp.Or(err, d.RemoveConfig(ctx, config.ID))
 	}
 	return err
@@ -307,7 +313,7 @@ func (d draft) removeRevisions(ctx context.Context, stack string) error {
 // removeLateServices removes the services that a rollout has created since the plan of their stack's removal.
 func (d draft) removeLateServices(ctx context.Context, stack string) error {
 	var ids []string
-	for _, s := range d.snapshot().StackServices(stack) {
+	for _, s := range d.State().StackServices(stack) {
 		ids = append(ids, s.ID)
 	}
 	return d.removeAsPlanned(ctx, ids)

@@ -1,14 +1,11 @@
 package stack
 
 import (
-	"context"
 	"slices"
-
-	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 )
@@ -17,7 +14,7 @@ import (
 func (d draft) pauseUpdates(stack *cluster.Stack) {
 	stack.PausesImageUpdates = true
 
-	d.put(func(tx *store.Tx) {
+	d.Put(func(tx *store.Tx) {
 		old, ok := store.Get[*cluster.Follow](tx.Snapshot, stack.ID)
 		if !ok || old.IsPaused {
 			return
@@ -26,7 +23,7 @@ func (d draft) pauseUpdates(stack *cluster.Stack) {
 		// The new version of the record also ends a deploy that is under way.
 		f := old.Clone().(*cluster.Follow)
 		f.IsPaused = true
-		f.SupersedeAttempts(d.m.Store.Now())
+		f.SupersedeAttempts(d.Now())
 		tx.Write(store.PutBoth(f))
 	})
 }
@@ -53,28 +50,11 @@ func (d draft) resumeImageUpdates(sub *submission, stack *cluster.Stack) {
 	}
 
 	stack.PausesImageUpdates, stack.PausedByRotation = false, false
-	for _, s := range d.snapshot().StackServices(stack.ID) {
+	for _, s := range d.State().StackServices(stack.ID) {
 		if s.TagStatus().IsPaused {
-			d.editService(s.ID, func(s *cluster.Service) { s.Tag.IsPaused, s.Tag.PausedByRotation = false, false })
+			d.EditService(s.ID, func(s *cluster.Service) { s.Tag.IsPaused, s.Tag.PausedByRotation = false, false })
 		}
 	}
-}
-
-// checkMayResume refuses a sync that must not end a key rotation's pause. The intruder may have set the Git deployment
-// up with an admin's rights, and an operator's routine sync, as from CI, would give those back.
-func checkMayResume(ctx context.Context, snap *store.Snapshot, f *cluster.Follow) error {
-	if !rollout.IsPausedByRotation(snap, f) {
-		return nil
-	}
-
-	message := "Git deployments of stack " + f.ID + " are paused: " + rollout.DescribeGitPause(snap, f)
-	switch {
-	case roles.Require(ctx, roles.Administer, "") != nil:
-		return errdefs.ErrPermissionDenied.WithMessage(message)
-	case !f.IsPaused: // the pause is that of a preview's parent
-		return errdefs.ErrConflict.WithMessage(message)
-	}
-	return nil
 }
 
 // describePauses returns a sentence for each kind of automatic deploy that waits for a user.
@@ -97,4 +77,12 @@ func hasImageUpdates(snap *store.Snapshot, stack string) bool {
 	return slices.ContainsFunc(snap.StackServices(stack), func(s *cluster.Service) bool {
 		return cluster.FollowsTag(&s.Spec)
 	})
+}
+
+// warnOfMaintenance says that a submission leaves its stack in maintenance.
+func (s *submission) warnOfMaintenance(snap *store.Snapshot) {
+	if snap.Maintenance(s.stack) != nil && s.cause != transition.Comparison {
+		s.report(check.InMaintenance,
+			"stack %s stays in maintenance until you run 'shoal stack maintenance --off %[1]s'", s.stack)
+	}
 }

@@ -5,6 +5,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 )
@@ -30,7 +31,7 @@ type deployPlan struct {
 // It asks no other node, and changes only rehearsal: a copy of before that has the submission's references.
 // The files in testdata/plans pin its results.
 func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, rehearsal draft) (*deployPlan, error) {
-	s, prepared := given.clone(), rehearsal.snapshot()
+	s, prepared := given.clone(), rehearsal.State()
 	s.whyMigrate = s.findReasonToMigrate(before)
 
 	project := s.mergeProject(before)
@@ -47,22 +48,24 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 		return nil, err
 	}
 
-	// The rehearsal checks the user's role. It precedes all findings that name what that role may not see.
-	p := &deployPlan{completed: s, stack: loadStack(before, s.stack)}
+	// The rehearsal checks the user's role, so it must come before any finding that could name something hidden from
+	// that user.
+	p := &deployPlan{completed: s, stack: history.LoadStack(before, s.stack)}
 	p.rollout, err = rehearsal.rehearse(ctx, s)
 	if err != nil {
 		return nil, s.offerPrune(s.explainToOperator(prepared, err))
 	}
 
-	// What no flag allows is refused before what --allow would pass, so that the advised flag does help.
+	// Refusals that no flag can override come first. Otherwise the user would add the advised --allow, only to be
+	// refused again.
 	p.adoptions, err = s.planVolumes(ctx, before)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkSleep(before, rehearsal.snapshot(), s); err != nil {
+	if err := checkSleep(before, rehearsal.State(), s); err != nil {
 		return nil, err
 	}
-	if err := s.checkNetworkSizes(before, rehearsal.snapshot()); err != nil {
+	if err := s.checkNetworkSizes(before, rehearsal.State()); err != nil {
 		return nil, err
 	}
 
@@ -71,26 +74,26 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 		return nil, err
 	}
 
-	// The services get the written specs. The revision records those without the changes by hand.
-	after := rehearsal.snapshot()
+	// The services get the written specs. The revision records those without the manual changes.
+	after := rehearsal.State()
 	p.revision = s.newRevision(ctx, after)
 	written := rollout.Specs(p.revision.Services)
 	p.revision.Services = merge.listRecordedSpecs(ctx, after, s, written)
-	s.carryLeftovers(before, merge.stackDrift, written, p.revision.Services)
+	s.carryLeftovers(before, merge.Report, written, p.revision.Services)
 	s.out.ChangesByHand = merge.report(before, after, s)
-	s.warnOfRevertedImages(prepared, merge.stackDrift, written)
+	s.warnOfRevertedImages(prepared, merge.Report, written)
 
-	p.locks, err = rehearsal.checkDestructive(ctx, s, before, written, merge.stackDrift, p.adoptions)
+	p.locks, err = rehearsal.checkDestructive(ctx, s, before, written, merge.Report, p.adoptions)
 	if err != nil {
 		return nil, err
 	}
 
-	p.rollout.BaseIndex, p.rollout.StartedAt = before.Index(), rehearsal.m.Store.Now()
+	p.rollout.BaseIndex, p.rollout.StartedAt = before.Index(), rehearsal.Now()
 	return p, s.planStages(ctx, p, before, after, written)
 }
 
-// mergeKeptSettings gives the submitted specs what the stack keeps although its files lack it: bind addresses,
-// changes by hand, and the restrictions of removed services.
+// mergeKeptSettings gives the submitted specs what the stack keeps although its files lack it: bind addresses, manual
+// changes, and the restrictions of removed services.
 func (d draft) mergeKeptSettings(ctx context.Context, sub *submission, before *store.Snapshot) (driftMerge, error) {
 	// The merge compares these specs with the deployed ones, which have their bound ports and equal versions already.
 	if sub.cause.IsDeploy() {
@@ -100,7 +103,7 @@ func (d draft) mergeKeptSettings(ctx context.Context, sub *submission, before *s
 		}
 	}
 	if sub.cause != transition.Comparison {
-		sub.keepEqualVersions(d.snapshot())
+		sub.keepEqualVersions(d.State())
 	}
 
 	merge := d.keepDrift(ctx, sub)

@@ -54,7 +54,7 @@ func TestPlanningTwiceGivesTheSamePlanFromUnchangedInput(t *testing.T) {
 	given := describeInput()
 	err = New(ctl).inOneGroup(t.Context(), func(ctx context.Context, d draft) error {
 		for range 2 {
-			p, err := planDeploy(ctx, sub, d.snapshot(), d.onStore(d.m.Store.Fork()))
+			p, err := planDeploy(ctx, sub, d.State(), draft{d.Scratch()})
 			if err != nil {
 				return err
 			}

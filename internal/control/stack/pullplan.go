@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/imageprep"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -25,8 +26,8 @@ const (
 
 // planPreparation returns the first stage of a rollout, or nil if it needs none.
 func (d draft) planPreparation(sub *submission, r *cluster.Rollout) *cluster.Preparation {
-	snap := d.snapshot()
-	if d.m.PullImage == nil || !sub.needsPreparation(snap, r) {
+	snap := d.State()
+	if d.Manager.PullImage == nil || !sub.needsPreparation(snap, r) {
 		return nil
 	}
 
@@ -68,14 +69,9 @@ func (s *submission) needsPreparation(snap *store.Snapshot, r *cluster.Rollout) 
 	return true
 }
 
-func isScaledToZero(spec *swarm.ServiceSpec) bool {
-	mode := spec.Mode.Replicated
-	return mode != nil && mode.Replicas != nil && *mode.Replicas == 0
-}
-
 // listNewImages returns the images that a change's tasks need, and the service's current ones do not.
 func (s *submission) listNewImages(snap *store.Snapshot, c *cluster.ServiceChange) (images []string) {
-	if c.Spec == nil || isScaledToZero(c.Spec) {
+	if c.Spec == nil || cluster.IsStopped(c.Spec) {
 		return nil
 	}
 
@@ -174,7 +170,7 @@ func (s *submission) warnOfFailedLookups(snap *store.Snapshot, p *cluster.Prepar
 		isPulled := p != nil && slices.ContainsFunc(p.Pulls, func(pull cluster.ImagePull) bool {
 			return pull.Service == name && pull.Image == cluster.ImageOf(&service.Spec)
 		})
-		_, exists := findInStack(snap, s.stack, name)
+		_, exists := snap.StackService(s.stack, name)
 		failure := s.lookups[name].Failure
 
 		switch {
@@ -199,7 +195,7 @@ func (s *submission) warnOfFailedLookups(snap *store.Snapshot, p *cluster.Prepar
 	}
 
 	if len(unread) > 0 {
-		s.report(check.ImageVolume, "%s", describeUnreadVolumes(unread))
+		s.report(check.ImageVolume, "%s", imageprep.DescribeUnreadVolumes(unread))
 	}
 }
 

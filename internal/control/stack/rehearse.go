@@ -6,7 +6,6 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -18,19 +17,19 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/datasafety"
+	"shoal.dev/shoal/internal/control/stack/executor"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/monitor/status"
 )
-
-// longestSeed is how long a task must have lasted to count as a server, if nothing else tells.
-const longestSeed = time.Hour
 
 // rehearse gives all services their final specs, which makes every check of a single request. It returns a rollout
 // with a change for each, in the order in which they were accepted.
 func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout, error) {
 	who, hasPerson := roles.PersonFrom(ctx)
-	author, err := authorOf(d.snapshot(), who, sub.stack)
+	author, err := executor.AuthorOf(d.State(), who, sub.stack)
 	if err != nil {
 		return nil, err
 	}
@@ -44,8 +43,8 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 	}
 
 	for i := range sub.Services {
-		if old, exists := findInStack(d.snapshot(), sub.stack, sub.Services[i].Spec.Name); exists {
-			postponeAdditions(ctx, d.snapshot(), old, &sub.Services[i])
+		if old, exists := d.State().StackService(sub.stack, sub.Services[i].Spec.Name); exists {
+			postponeAdditions(ctx, d.State(), old, &sub.Services[i])
 		}
 	}
 
@@ -57,7 +56,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 		singleFiles[s.Spec.Name] = listMountedTargets(&s.Spec, s.SingleFiles)
 	}
 
-	whole := control.StackSpecs(d.snapshot(), sub.stack)
+	whole := control.StackSpecs(d.State(), sub.stack)
 	maps.Copy(whole, all)
 	awaited := whole.Awaited()
 
@@ -73,7 +72,7 @@ func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout,
 			c.SingleFiles = singleFiles[name]
 
 			err, warned := firstErr, len(sub.out.Findings)
-			if firstErr == nil || !slices.ContainsFunc(all.WithDependencies(name), isAmong(refused)) {
+			if firstErr == nil || !slices.ContainsFunc(all.WithDependencies(name), strlist.Among(refused)) {
 				err = d.rehearseService(ctx, sub, r, c)
 			}
 			if err != nil {
@@ -110,16 +109,16 @@ func (d draft) dropSettledWarnings(ctx context.Context, sub *submission, early m
 		}
 
 		// The route may have another problem now.
-		sub.reportEach(check.ServiceSetting, slices.DeleteFunc(valid, isAmong(early[name])))
+		sub.reportEach(check.ServiceSetting, slices.DeleteFunc(valid, strlist.Among(early[name])))
 	}
 }
 
 func (d draft) listEdgeWarnings(ctx context.Context, name string) []string {
-	s, _ := d.snapshot().ServiceByName(name) // the rehearsal has written it
-	return control.EdgeWarnings(ctx, d.snapshot(), s)
+	s, _ := d.State().ServiceByName(name) // the rehearsal has written it
+	return control.EdgeWarnings(ctx, d.State(), s)
 }
 
-// rehearseFreeingPorts is [draft.freePorts] among the refused services of a submission.
+// rehearseFreeingPorts is [executor.FreePorts] among the refused services of a submission.
 func (d draft) rehearseFreeingPorts(ctx context.Context, sub *submission, r *cluster.Rollout, refused []string) bool {
 	var pending []*cluster.ServiceChange
 	var specs []*swarm.ServiceSpec
@@ -128,7 +127,7 @@ func (d draft) rehearseFreeingPorts(ctx context.Context, sub *submission, r *clu
 		spec := new(all[name])
 		pending, specs = append(pending, &cluster.ServiceChange{Name: name, Spec: spec}), append(specs, spec)
 	}
-	return d.freePorts(ctx, sub.stack, r, pending, specs)
+	return executor.FreePorts(ctx, d.Draft, sub.stack, r, pending, specs)
 }
 
 // listMountedTargets returns those of the targets at which the spec has a mount, so that a request cannot store more.
@@ -141,7 +140,8 @@ func listMountedTargets(spec *swarm.ServiceSpec, targets []string) (mounted []st
 	return mounted
 }
 
-// postponeAdditions gives a submitted service its plain template if old has that one.
+// postponeAdditions leaves out the settings that this version of Shoal adds to a template, if the service would
+// otherwise stay as it is. So an upgrade restarts no task of an unchanged file.
 func postponeAdditions(ctx context.Context, snap *store.Snapshot, old *cluster.Service, s *shoalapi.SubmittedService) {
 	if s.Plain == nil || s.Plain.ContainerSpec == nil {
 		return
@@ -172,22 +172,19 @@ func withPruned(ctx context.Context, who roles.Person, removals []*cluster.Servi
 	return roles.WithPerson(ctx, who)
 }
 
-func isAmong(names []string) func(string) bool {
-	return func(name string) bool { return slices.Contains(names, name) }
-}
-
 // isUnrelatedToCommand reports whether the submission only prepares a one-off command that does not depend on the
 // service, which may then be down. After a failed revision every service counts, or its code would become live.
 func (s *submission) isUnrelatedToCommand(snap *store.Snapshot, other *cluster.Service) bool {
 	needsIt := func(submitted shoalapi.SubmittedService) bool {
 		return (&cluster.Service{Spec: submitted.Spec}).DependsOn(other.Spec.Name)
 	}
-	return s.IsForCommand && loadStack(snap, s.stack).Latest().WasLive && !slices.ContainsFunc(s.Services, needsIt)
+	return s.IsForCommand && history.LoadStack(snap, s.stack).Latest().WasLive &&
+		!slices.ContainsFunc(s.Services, needsIt)
 }
 
 // rehearseLeftovers deals with the stack's services that are not part of the submission.
 func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluster.Rollout) error {
-	submitted, snap := sub.specs(), d.snapshot()
+	submitted, snap := sub.specs(), d.State()
 	for _, s := range snap.StackServices(sub.stack) {
 		_, isSubmitted := submitted[s.Spec.Name]
 		isPruned := (sub.Prune && !slices.Contains(sub.Keep, s.Spec.Name)) || slices.Contains(sub.abandoned, s.Spec.Name)
@@ -213,7 +210,7 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 				Returns: r.IsStaged,
 			})
 		case !r.IsStaged && len(submitted) > 0 && s.Spec.Labels[cluster.LabelCompatMode] != "":
-			// It would bring the reading "compose" back at the next deploy.
+			// It would bring the mode "compose" back at the next deploy.
 			spec := cluster.CloneSpec(&s.Spec)
 			delete(spec.Labels, cluster.LabelCompatMode)
 			delete(spec.Labels, cluster.LabelEarlierRules)
@@ -228,16 +225,16 @@ func (d draft) rehearseLeftovers(ctx context.Context, sub *submission, r *cluste
 
 // rehearseService makes one change, completes it with what has come of it, and adds it to r.
 func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.Rollout, c *cluster.ServiceChange) error {
-	snap, action := d.snapshot(), "create service"
+	snap, action := d.State(), "create service"
 	c.Spec.TaskTemplate.ForceUpdate = 0
-	old, exists := findInStack(snap, sub.stack, c.Name)
+	old, exists := snap.StackService(sub.stack, c.Name)
 	if exists {
 		action, c.ID = "update service", old.ID
 
 		// Before the builds, placeholders stand for images and mounts. They are no change of an admin-only service, which
 		// an operator's deploy has to leave as it is. The submission after the builds is checked in full.
-		hasPlaceholders := d.m.IsFork() && sub.IsUnfinished
-		if hasPlaceholders && !actsAsAdmin(ctx) && roles.CheckConfined(snap, &old.Spec) != nil {
+		hasPlaceholders := d.Manager.IsFork() && sub.IsUnfinished
+		if hasPlaceholders && !roles.ActsAsAdmin(ctx) && roles.CheckConfined(snap, &old.Spec) != nil {
 			c.Spec = cluster.CloneSpec(&old.Spec)
 		}
 
@@ -255,13 +252,14 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 			cluster.RequestRestart(&c.Spec.TaskTemplate)
 		}
 
-		// The rollout's first move repeats a failed step, which new replicas alone would not. It too may be refused.
+		// The rollout's first move repeats a failed hook, which new replicas alone would not. It too may be refused.
 		if r.IsStaged && old.HookWait != nil && old.HookWait.Failed && !reflect.DeepEqual(c.Spec.Mode, old.Spec.Mode) {
-			_, _ = d.writeService(ctx, sub.stack, r, c, rollout.Interim(c.Spec, &old.Spec), sub.lookups[c.Name])
+			_, _ = executor.WriteService(ctx, d.Draft, sub.stack, r, c, rollout.Interim(c.Spec, &old.Spec),
+				sub.lookups[c.Name])
 		}
 	}
 
-	warnings, err := d.writeService(ctx, sub.stack, r, c, *c.Spec, sub.lookups[c.Name])
+	warnings, err := executor.WriteService(ctx, d.Draft, sub.stack, r, c, *c.Spec, sub.lookups[c.Name])
 	if err != nil {
 		return failedTo(action, c.Name, err)
 	}
@@ -273,7 +271,7 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 	}
 	sub.reportEach(check.ServiceSetting, warnings)
 
-	s, _ := d.snapshot().ServiceByName(c.Name)
+	s, _ := d.State().ServiceByName(c.Name)
 	if exists && !cluster.SameContainer(&old.Spec.TaskTemplate, &s.Spec.TaskTemplate) {
 		sub.recreated = append(sub.recreated, c.Name)
 	}
@@ -302,7 +300,7 @@ func (s *submission) recreates(snap *store.Snapshot, service *cluster.Service) b
 	case len(s.RecreatesOnly) > 0:
 		return slices.Contains(s.RecreatesOnly, service.Spec.Name)
 	}
-	return service.SpecInForce() == nil || !hasFinishedItsWork(snap, service)
+	return service.SpecInForce() == nil || !history.HasFinishedItsWork(snap, service)
 }
 
 // planRepeat makes a deploy try again what has failed in a service, even if its spec stays.
@@ -318,7 +316,7 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	isWanted := c.IsAwaited || !runsJobs && restart.Condition == swarm.RestartPolicyConditionNone
 	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused) ||
 		rollout.HasAbandonedSlot(snap, old)
-	needsNewTasks := isWanted && hasStopped || !c.IsAwaited && isStoppedServer(snap, old)
+	needsNewTasks := isWanted && hasStopped || !c.IsAwaited && history.IsStoppedServer(snap, old)
 	needsNewTasks = (needsNewTasks && !status.RestartsAlways(s)) || hasUsedUpAttempts(snap, old)
 	switch {
 	case !needsNewTasks, cluster.IsJob(&s.Spec):
@@ -353,26 +351,8 @@ func hasUsedUpAttempts(snap *store.Snapshot, s *cluster.Service) bool {
 	})
 }
 
-// isStoppedServer reports whether a service that is meant to answer requests has a task that is done for good. Compose's
-// `up` starts such a container again. It does the same for a seed, which a deploy leaves alone.
-func isStoppedServer(snap *store.Snapshot, s *cluster.Service) bool {
-	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	endsAtSuccess := restart.Condition == swarm.RestartPolicyConditionOnFailure
-	if !cluster.IsComposeMode(s.Spec.Labels) || !endsAtSuccess {
-		return false
-	}
-
-	judged, c := status.FromRecords(snap, s), s.Spec.TaskTemplate.ContainerSpec
-	runsStockProgram := !cluster.IsSwarmImage(c.Image) && len(c.Command) == 0 && len(c.Args) == 0
-	serves := len(cluster.PortsOf(&s.Spec)) > 0 || s.WantsEdge() || runsStockProgram
-	hasStopped := func(t *cluster.Task) bool {
-		return t.Status.State == swarm.TaskStateComplete && (serves || t.EndedAt.Sub(t.CreatedAt) > longestSeed)
-	}
-	return judged.ServiceStatus.RunningTasks < judged.Wanted() && slices.ContainsFunc(judged.Tasks, hasStopped)
-}
-
 // sortOut moves the changes that leave nothing to do or to wait for from r.Changes to r.Unchanged, and returns them.
-// Where the stack's last rollout did not go live, r takes over its way back.
+// Where the stack's last rollout did not go live, r takes over the specs to which that rollout would have gone back.
 func sortOut(snap *store.Snapshot, r *cluster.Rollout, stack *cluster.Stack) (settled []*cluster.ServiceChange) {
 	earlier := map[string]*cluster.ServiceChange{}
 	if stack.Rollout != nil && r.IsStaged && !stack.Latest().WentBack {

@@ -10,10 +10,12 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/stack/drift"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// RemoveService removes a service, and keeps what was closed by hand for its successor. If the service should be
+// RemoveService removes a service, and keeps what was closed manually for its successor. If the service should be
 // running, its stack counts as down until the next deploy.
 func (c *Controller) RemoveService(ctx context.Context, ref string) error {
 	return c.removeAndRecord(ctx, []string{ref}, false)
@@ -38,14 +40,14 @@ func (c *Controller) removeAndRecord(ctx context.Context, refs []string, isPlann
 		}
 
 		stack := old.Clone().(*cluster.Stack)
-		found := findDriftOf(tx.Snapshot, old)
+		found := drift.ScanRecord(tx.Snapshot, old)
 
 		var missed []string
 		for _, s := range services {
 			before := *stack
-			keepRestrictionsOf(stack, s, found)
+			drift.SaveRestrictions(stack, s, found)
 			if !reflect.DeepEqual(stack, &before) {
-				if err := checkRoomToKeep(ctx, tx.Snapshot, stack); err != nil {
+				if err := drift.CheckRoomToKeep(ctx, tx.Snapshot, stack); err != nil {
 					return fmt.Errorf("service %s was restricted by hand, but %w", s.Spec.Name, err)
 				}
 			}
@@ -74,11 +76,11 @@ func shouldRun(snap *store.Snapshot, s *cluster.Service, now time.Time) bool {
 
 // listMissed returns a stack's [cluster.Stack.Missed] after the removal of services that should be running. It drops the
 // names that no longer count, so that the list stays within the services of a revision.
-func listMissed(found *stackDrift, removed []string) (names []string) {
-	for name, known := range found.services {
-		wasMissed := known.Live == nil && slices.Contains(found.stack.Missed, name)
+func listMissed(found *drift.Report, removed []string) (names []string) {
+	for name, known := range found.Services {
+		wasMissed := known.Live == nil && slices.Contains(found.Stack.Missed, name)
 		if wasMissed || (slices.Contains(removed, name) && known.Deployed != nil) {
-			names = addSorted(names, name)
+			names = strlist.AddSorted(names, name)
 		}
 	}
 	return names

@@ -17,10 +17,14 @@ import (
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/datasafety"
 	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/restorepoint"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/apierr"
+	"shoal.dev/shoal/internal/lib/strlist"
 )
 
 // RestoreStack takes a stack's services and volumes back to a restore point; see [shoalapi.PathStackRestore].
@@ -54,18 +58,18 @@ func (c *Controller) findAndRestore(
 	stack string,
 	r shoalapi.StackRestore,
 ) (*shoalapi.StackRestorePlan, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	history := restorepoint.ReadHistory(snap, stack, interpreter{})
-	r.Backup = cmp.Or(r.Backup, history.FindBackup(r.Name))
+	timeline := restorepoint.ReadHistory(snap, stack)
+	r.Backup = cmp.Or(r.Backup, timeline.FindBackup(r.Name))
 	if r.Backup != nil {
-		return c.restoreFromBackups(ctx, m, history, r)
+		return c.restoreFromBackups(ctx, m, timeline, r)
 	}
 
-	p, err := history.FindPoint(r)
+	p, err := timeline.FindPoint(r)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +87,7 @@ func (c *Controller) WithBackups(reader restorepoint.BackupReader) *Controller {
 func (c *Controller) restoreFromBackups(
 	ctx context.Context,
 	m *control.Manager,
-	history *restorepoint.History,
+	timeline *restorepoint.History,
 	r shoalapi.StackRestore,
 ) (*shoalapi.StackRestorePlan, error) {
 	// An earlier stack of this name may have been another team's.
@@ -91,10 +95,10 @@ func (c *Controller) restoreFromBackups(
 		return nil, err
 	}
 	if c.backups == nil {
-		return nil, refusal("this manager cannot restore a stack from backups")
+		return nil, apierr.Refusal("this manager cannot restore a stack from backups")
 	}
 
-	p, err := history.FindBackupPoint(ctx, c.backups, *r.Backup, m.Store.Now())
+	p, err := timeline.FindBackupPoint(ctx, c.backups, *r.Backup, m.Store.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +128,7 @@ func (c *Controller) restore(
 	p *restorepoint.Point,
 	r shoalapi.StackRestore,
 ) (*shoalapi.StackRestorePlan, error) {
-	_, snap, err := c.readSnapshot(ctx)
+	_, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -135,11 +139,11 @@ func (c *Controller) restore(
 
 	request := &restorepoint.Request{StackRestore: r, Point: p}
 	plan := &request.Plan
-	plan.Point, plan.PlannedOn, plan.Revision, plan.At = p.ID, latestNumber(snap, stack), p.Number, p.At
+	plan.Point, plan.PlannedOn, plan.Revision, plan.At = p.ID, history.LatestNumber(snap, stack), p.Number, p.At
 	plan.Name, plan.Before, plan.IsUndo = p.Name, r.Before, r.Undo
 
 	// A client that has lost its connection repeats the command, and only has to watch.
-	record := loadStack(snap, stack)
+	record := history.LoadStack(snap, stack)
 	if active := record.ActiveRestore(); active != nil && active.Point == request.Key() {
 		plan.Number, plan.ID, plan.IsUnderWay = record.Latest().Number, record.Latest().ID, true
 		return plan, nil
@@ -182,8 +186,8 @@ func newRestoreSubmission(snap *store.Snapshot, stack string, r *restorepoint.Re
 	for _, name := range slices.Sorted(maps.Keys(revision.Services)) {
 		spec := cluster.CloneSpec(new(revision.Services[name]))
 		if p.Backups == nil {
-			for _, ref := range fileReferences(spec) {
-				*ref.id = sub.chooseVersion(snap, ref, true)
+			for _, ref := range history.FileReferences(spec) {
+				*ref.Id = sub.chooseVersion(snap, ref, true)
 			}
 		}
 		if awaited[name] || slices.Contains(p.State.Finished, name) { // the data has seen its work
@@ -206,10 +210,10 @@ func (s *submission) checkNotRestoring(snap *store.Snapshot) error {
 	case active == nil || s.cause == transition.Comparison:
 		return nil
 	case stack.IsStoppedForRestore():
-		return refusal("stack %s is stopped while its data is restored: wait for that.\n"+
+		return apierr.Refusal("stack %s is stopped while its data is restored: wait for that.\n"+
 			"If a volume's node is lost for good, 'shoal volume forget' ends the restore", s.stack)
 	case active.Phase == cluster.PhaseFetching && !s.cause.ReplacesData():
-		return refusal("stack %s is being restored, so nothing was changed: wait for that.\n"+
+		return apierr.Refusal("stack %s is being restored, so nothing was changed: wait for that.\n"+
 			"To cancel the restore: shoal volume move --cancel %s", s.stack, active.Volumes[0].Name)
 	}
 	return nil
@@ -239,8 +243,8 @@ func (s *submission) planRestore(
 	}
 
 	written := map[string][]*cluster.Volume{}
-	for _, w := range listWrittenVolumes(snap, s.stack, s.specs()) {
-		written[w.name] = w.records
+	for _, w := range datasafety.ListWrittenVolumes(snap, s.stack, s.specs()) {
+		written[w.Name] = w.Records
 	}
 
 	return s.restore.PlanVolumes(ctx, restorepoint.Rehearsal{
@@ -264,15 +268,8 @@ func (d draft) beginRestore(ctx context.Context, sub *submission, stack *cluster
 	stack.Latest().Restore.Before = sub.restore.Point.Before
 	d.pauseUpdates(stack)
 	d.beginMoves(sub)
-	d.put(func(tx *store.Tx) {
-		if who, ok := roles.PersonFrom(ctx); ok {
-			audit.Write(tx, who, cluster.Audit{
-				Action: "restore",
-				Object: cluster.KindStack,
-				Name:   stack.ID,
-				Stack:  stack.ID,
-			})
-		}
+	d.Put(func(tx *store.Tx) {
+		audit.WriteForStack(ctx, tx, stack.ID, "restore", "")
 	})
 }
 
@@ -283,22 +280,22 @@ func (d draft) beginMoves(sub *submission) {
 	}
 
 	for _, planned := range sub.restore.Records {
-		if _, exists := store.Get[*cluster.Volume](d.snapshot(), planned.ID); exists {
-			d.editVolume(planned.ID, func(v *cluster.Volume) { v.Moving, v.Stuck = planned.Moving, planned.Stuck })
+		if _, exists := store.Get[*cluster.Volume](d.State(), planned.ID); exists {
+			d.EditVolume(planned.ID, func(v *cluster.Volume) { v.Moving, v.Stuck = planned.Moving, planned.Stuck })
 		} else {
-			d.put(func(tx *store.Tx) { tx.Write(store.Create(planned)) })
+			d.Apply(store.Create(planned))
 		}
 	}
 }
 
-// adaptForRestore returns what a restore takes away, given the losses of its specs alone. before is the cluster state
-// without the restore, and after has its secrets.
+// adaptForRestore returns what a restore takes away, given the destructive changes of its specs alone. before is the
+// cluster state without the restore, and after has its secrets.
 func (s *submission) adaptForRestore(found []destructive.Change, before, after *store.Snapshot) []destructive.Change {
 	if !s.cause.ReplacesData() {
 		return found
 	}
 
-	// The usual warning about a changed secret is the wrong way round here: the data needs the old value.
+	// The usual warning about a changed secret would mislead here: the data needs the old value.
 	found = slices.DeleteFunc(found, func(l destructive.Change) bool { return l.Kind == shoalapi.AllowSecrets })
 	for _, name := range s.listRevertedSecrets(before, after) {
 		found = append(found, destructive.Change{
@@ -311,7 +308,7 @@ func (s *submission) adaptForRestore(found []destructive.Change, before, after *
 	}
 
 	// For other stacks, the client's question about the plan is enough.
-	if loadStack(before, s.stack).IsProtected {
+	if history.LoadStack(before, s.stack).IsProtected {
 		found = append(found, destructive.Change{
 			Code:   check.LaterWrites,
 			Kind:   shoalapi.AllowData,
@@ -326,11 +323,11 @@ func (s *submission) adaptForRestore(found []destructive.Change, before, after *
 // listRevertedSecrets names the secrets whose values in the submission are not the current ones.
 func (s *submission) listRevertedSecrets(before, after *store.Snapshot) (names []string) {
 	for _, service := range s.Services {
-		for _, ref := range fileReferences(&service.Spec) {
-			restored, isSecret := store.Get[*cluster.SecretData](after, *ref.id)
-			current, exists := store.Get[*cluster.SecretData](before, ref.latest(before).ID)
+		for _, ref := range history.FileReferences(&service.Spec) {
+			restored, isSecret := store.Get[*cluster.SecretData](after, *ref.Id)
+			current, exists := store.Get[*cluster.SecretData](before, ref.Latest(before).ID)
 			if isSecret && exists && !bytes.Equal(restored.Data, current.Data) {
-				names = addSorted(names, ref.name)
+				names = strlist.AddSorted(names, ref.Name)
 			}
 		}
 	}

@@ -16,7 +16,9 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/restorepoint"
+	"shoal.dev/shoal/internal/control/stack/variables"
 )
 
 // savedObjects brings back what a stack's specs refer to, from the saved cluster states that a search has read.
@@ -33,12 +35,12 @@ func (s savedObjects) restore(ctx context.Context, d draft, sub *submission) err
 			}
 		}
 
-		for _, ref := range fileReferences(&service.Spec) {
+		for _, ref := range history.FileReferences(&service.Spec) {
 			id, err := s.restoreFile(ctx, d, sub, ref)
 			if err != nil {
-				return failedTo("restore "+ref.kind, ref.name, err)
+				return failedTo("restore "+ref.Kind, ref.Name, err)
 			}
-			*ref.id = id
+			*ref.Id = id
 		}
 
 		// A service that still exists keeps its credentials, which may be newer.
@@ -55,7 +57,7 @@ func (s savedObjects) restore(ctx context.Context, d draft, sub *submission) err
 
 // restoreNetwork creates a network again if it is missing. The service's write refuses one that no state has.
 func (s savedObjects) restoreNetwork(ctx context.Context, d draft, sub *submission, name string) error {
-	if _, exists := d.snapshot().NetworkByName(name); exists {
+	if _, exists := d.State().NetworkByName(name); exists {
 		return nil
 	}
 
@@ -121,9 +123,9 @@ func readFile(snap *store.Snapshot, id string) (f savedFile) {
 }
 
 // findFile returns the version that the services had at the restore point: the revision's own, or a rotation's since.
-func (s savedObjects) findFile(ref fileReference) (found savedFile) {
+func (s savedObjects) findFile(ref history.FileReference) (found savedFile) {
 	for _, state := range s.States {
-		own, latest := readFile(state.Snap, *ref.id), ref.latest(state.Snap)
+		own, latest := readFile(state.Snap, *ref.Id), ref.Latest(state.Snap)
 		if found.id == "" {
 			found = own
 		}
@@ -138,9 +140,11 @@ func (s savedObjects) findFile(ref fileReference) (found savedFile) {
 }
 
 // restoreFile returns the ID of a version with the value that a secret or config had, and creates it if there is none.
-func (s savedObjects) restoreFile(ctx context.Context, d draft, sub *submission, ref fileReference) (string, error) {
-	snap, saved := d.snapshot(), s.findFile(ref)
-	current := ref.latest(snap)
+func (s savedObjects) restoreFile(
+	ctx context.Context, d draft, sub *submission, ref history.FileReference,
+) (string, error) {
+	snap, saved := d.State(), s.findFile(ref)
+	current := ref.Latest(snap)
 
 	switch {
 	case saved.id == "":
@@ -150,16 +154,16 @@ func (s savedObjects) restoreFile(ctx context.Context, d draft, sub *submission,
 	case current.ID != "" && bytes.Equal(readFile(snap, current.ID).data, saved.data):
 		return current.ID, nil
 	case current.ID != "": // other stacks may use the current value, so it keeps the name
-		sub.act("Restoring an earlier version of %s %s", ref.kind, ref.name)
-		d.put(func(tx *store.Tx) { createEarlierVersion(tx, ref, saved) })
+		sub.act("Restoring an earlier version of %s %s", ref.Kind, ref.Name)
+		d.Put(func(tx *store.Tx) { createEarlierVersion(tx, ref, saved) })
 		return saved.id, nil
 	}
 
-	sub.act("Creating %s %s", ref.kind, ref.name)
-	id, err := d.createSavedFile(ctx, ref.name, saved)
-	if record, exists := control.FindObject(d.snapshot(), cluster.Kind(ref.kind), id); exists {
+	sub.act("Creating %s %s", ref.Kind, ref.Name)
+	id, err := d.createSavedFile(ctx, ref.Name, saved)
+	if record, exists := control.FindObject(d.State(), cluster.Kind(ref.Kind), id); exists {
 		// Whoever restores it has not looked at it.
-		d.put(func(tx *store.Tx) { control.SetInputAuthor(tx, record, saved.writtenBy) })
+		d.Put(func(tx *store.Tx) { control.SetInputAuthor(tx, record, saved.writtenBy) })
 	}
 	return id, err
 }
@@ -175,17 +179,17 @@ func (d draft) createSavedFile(ctx context.Context, name string, saved savedFile
 }
 
 // createEarlierVersion writes a saved version as a superseded version of the reference's name, under a free number.
-func createEarlierVersion(tx *store.Tx, ref fileReference, saved savedFile) {
+func createEarlierVersion(tx *store.Tx, ref history.FileReference, saved savedFile) {
 	isTaken := func(number uint64) bool {
-		versioned := fileReference{kind: ref.kind, name: cluster.VersionedName(ref.name, number)}
-		return versioned.latest(tx.Snapshot).ID != "" || number == ref.latest(tx.Snapshot).VersionNumber()
+		versioned := history.FileReference{Kind: ref.Kind, Name: cluster.VersionedName(ref.Name, number)}
+		return versioned.Latest(tx.Snapshot).ID != "" || number == ref.Latest(tx.Snapshot).VersionNumber()
 	}
 
-	version := cluster.Versioned{Number: 1, VersionOf: ref.name, WrittenBy: saved.writtenBy}
+	version := cluster.Versioned{Number: 1, VersionOf: ref.Name, WrittenBy: saved.writtenBy}
 	for isTaken(version.Number) {
 		version.Number++
 	}
-	name := cluster.VersionedName(ref.name, version.Number)
+	name := cluster.VersionedName(ref.Name, version.Number)
 
 	var record cluster.Object
 	if saved.config != nil {
@@ -214,9 +218,9 @@ func (s savedObjects) wasAccepted(v cluster.Variable) bool {
 }
 
 // restoreVariables stores the values that the revision has read, and the generated secrets that are missing. If the
-// restore fails before its swap, [draft.settleVariables] takes the values back.
+// restore fails before its swap, [variables.Settle] takes the values back.
 func (s savedObjects) restoreVariables(ctx context.Context, d draft, sub *submission) error {
-	old := d.snapshot().Variables(s.Stack, false)
+	old := d.State().Variables(s.Stack, false)
 	record := cluster.ShallowCopy(old)
 
 	record.Secrets = map[string][]byte{}
@@ -231,12 +235,12 @@ func (s savedObjects) restoreVariables(ctx context.Context, d draft, sub *submis
 	}
 
 	if len(changed) == 0 {
-		return d.writeVariables(ctx, record)
+		return variables.Write(ctx, d.Draft, record)
 	}
 
 	who, _ := roles.PersonFrom(ctx)
-	record.Number = cmp.Or(old.Number, d.snapshot().Index()) // as in changeVariables
-	restored, err := record.Restore(changed, who.Name, d.m.Store.Now())
+	record.Number = cmp.Or(old.Number, d.State().Index()) // as in variables.Change
+	restored, err := record.Restore(changed, who.Name, d.Now())
 	if err != nil {
 		return err
 	}
@@ -252,20 +256,20 @@ func (s savedObjects) restoreVariables(ctx context.Context, d draft, sub *submis
 			record.Unaccepted = record.Unaccepted.With(control.OfUnknownRole(v))
 		}
 	}
-	return d.writeVariables(ctx, record)
+	return variables.Write(ctx, d.Draft, record)
 }
 
 // restoreFollow brings back a removed stack's Git deployment, paused. It keeps its owner, so it stays stopped if that
 // person has lost the role meanwhile.
 func (s savedObjects) restoreFollow(ctx context.Context, d draft, sub *submission) error {
 	old, saved := s.FindRemovedFollow()
-	if _, follows := store.Get[*cluster.Follow](d.snapshot(), s.Stack); follows || old == nil {
+	if _, follows := store.Get[*cluster.Follow](d.State(), s.Stack); follows || old == nil {
 		return nil
 	}
 
 	for _, name := range old.Spec.Secrets() {
 		// Only the stack's own secrets went with it. A user has removed any other on purpose.
-		_, exists := d.snapshot().SecretByName(name)
+		_, exists := d.State().SecretByName(name)
 		if exists || !saved.MayFollowWith(name, s.Stack, false) {
 			continue
 		}
@@ -279,7 +283,7 @@ func (s savedObjects) restoreFollow(ctx context.Context, d draft, sub *submissio
 		}
 	}
 
-	d.put(func(tx *store.Tx) {
+	d.Put(func(tx *store.Tx) {
 		tx.Write(store.Create(&cluster.Follow{
 			ID:       s.Stack,
 			Spec:     old.Spec,

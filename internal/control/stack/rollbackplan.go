@@ -10,8 +10,11 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/datasafety"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/restorepoint"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -22,13 +25,13 @@ func (s *submission) planRollback(snap *store.Snapshot, r *cluster.Rollout) {
 		return
 	}
 
-	outcomes := listOutcomes(snap, loadStack(snap, s.stack))
+	outcomes := history.ListOutcomes(snap, history.LoadStack(snap, s.stack))
 	later := slices.DeleteFunc(outcomes, func(o cluster.Outcome) bool { return o.Number <= s.out.RolledBackTo })
 	s.noteUndoneRevisions(later)
 	s.noteSeededVolumes(snap, r)
 
 	migration := s.findLastingMigration(snap)
-	if compareRollout(snap, r) == cluster.SameProgram { // the code runs on that data already
+	if rollout.ComparePrograms(snap, r) == cluster.SameProgram { // the code runs on that data already
 		if migration != nil {
 			s.add(*migration)
 		}
@@ -76,7 +79,7 @@ func (s *submission) noteSeededVolumes(snap *store.Snapshot, r *cluster.Rollout)
 	for _, c := range r.Changes {
 		if service, exists := store.Get[*cluster.Service](snap, c.ID); exists && c.Spec != nil {
 			volumes := datasafety.ListContestedVolumes(&c.Spec.TaskTemplate, &service.Spec.TaskTemplate)
-			names = addSorted(names, volumes...)
+			names = strlist.AddSorted(names, volumes...)
 		}
 	}
 
@@ -97,10 +100,10 @@ func (s *submission) findRestoredData(snap *store.Snapshot, later []cluster.Outc
 
 	successor, _ := store.Get[*cluster.Config](snap, later[i].ID) // the outcomes are those of existing configs
 	var names []string
-	for _, w := range listWrittenVolumes(snap, s.stack, s.specs()) {
+	for _, w := range datasafety.ListWrittenVolumes(snap, s.stack, s.specs()) {
 		isRestored := func(v *cluster.Volume) bool { return !v.Restored.At.Before(successor.CreatedAt) }
-		if slices.ContainsFunc(w.records, isRestored) {
-			names = append(names, w.name)
+		if slices.ContainsFunc(w.Records, isRestored) {
+			names = append(names, w.Name)
 		}
 	}
 	if len(names) == 0 {
@@ -123,7 +126,7 @@ func (s *submission) findUpgradedData(snap *store.Snapshot, r *cluster.Rollout) 
 			continue
 		}
 
-		if mayNotReadData(snap, service, c.Spec) {
+		if datasafety.MayNotReadData(snap, service, c.Spec) {
 			names = append(names, c.Name)
 		}
 	}
@@ -142,7 +145,7 @@ const undoGuide = "To take the data back too, see 'shoal docs undo-a-release'"
 
 // findLastingMigration returns a finding if the data keeps a migration that is later than the target, or nil.
 func (s *submission) findLastingMigration(snap *store.Snapshot) *shoalapi.PlanFinding {
-	stack, target := loadStack(snap, s.stack), s.out.RolledBackTo
+	stack, target := history.LoadStack(snap, s.stack), s.out.RolledBackTo
 	last := 0
 	for _, o := range stack.Outcomes {
 		if len(o.Migrated) > 0 || o.DataMark.Revision == o.Number {
@@ -155,8 +158,8 @@ func (s *submission) findLastingMigration(snap *store.Snapshot) *shoalapi.PlanFi
 
 	// A restore may have undone that migration already.
 	hasVolumes, isMigrated := false, false
-	for _, w := range listWrittenVolumes(snap, s.stack, s.specs()) {
-		for _, v := range w.records {
+	for _, w := range datasafety.ListWrittenVolumes(snap, s.stack, s.specs()) {
+		for _, v := range w.Records {
 			mark, isRestored := stack.RestoredMark(v)
 			hasVolumes, isMigrated = true, isMigrated || !isRestored || mark.Revision > target
 		}

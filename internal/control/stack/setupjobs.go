@@ -10,6 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -26,8 +27,8 @@ func (s *submission) noteSetupJobs(snap *store.Snapshot, r *cluster.Rollout, wri
 
 	for _, job := range snap.StackServices(s.stack) {
 		_, stays := written[job.Spec.Name]
-		isCandidate := stays && cluster.IsComposeMode(job.Spec.Labels) && !isScaledToZero(&job.Spec)
-		if !isCandidate || runsAgain(job, changes[job.Spec.Name]) || !hasFinishedItsWork(snap, job) {
+		isCandidate := stays && cluster.IsComposeMode(job.Spec.Labels) && !cluster.IsStopped(&job.Spec)
+		if !isCandidate || runsAgain(job, changes[job.Spec.Name]) || !history.HasFinishedItsWork(snap, job) {
 			continue
 		}
 
@@ -54,7 +55,7 @@ func runsAgain(job *cluster.Service, c *cluster.ServiceChange) bool {
 
 // mayLoseWork reports whether a change of a server may drop what a job has set up in it. c may be nil.
 func mayLoseWork(snap *store.Snapshot, server *cluster.Service, c *cluster.ServiceChange) bool {
-	if c == nil || isScaledToZero(c.Spec) || cluster.SameTemplate(&server.Spec, c.Spec) {
+	if c == nil || cluster.IsStopped(c.Spec) || cluster.SameTemplate(&server.Spec, c.Spec) {
 		return false
 	}
 

@@ -10,7 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
 var openHook = label(cluster.LabelSignInOpen, "/hook")
@@ -59,12 +59,12 @@ func TestRollbackAddsNoExceptionToTheSignIn(t *testing.T) {
 	} {
 		narrow, wide := specWith("true", key, values[0]), specWith("true", key, values[1])
 		for _, before := range []*swarm.ServiceSpec{wide, specWith("false", key, "")} {
-			if destructive.FindWidened(before, narrow)|destructive.FindWidened(before, wide) != 0 {
+			if exposure.FindWidened(before, narrow)|exposure.FindWidened(before, wide) != 0 {
 				t.Errorf("%s: a change from %v counts as wider", key, before.Labels)
 			}
 		}
 
-		destructive.KeepRestrictions(wide, narrow)
+		exposure.KeepRestrictions(wide, narrow)
 		if !maps.Equal(wide.Labels, narrow.Labels) {
 			t.Errorf("a rollback has the labels %v, want %v", wide.Labels, narrow.Labels)
 		}

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
@@ -29,12 +30,12 @@ func (c *Controller) WithObserver(observe func() reconcile.Observed) *Controller
 
 // StackSleep returns whether a stack is asleep, or why it is not.
 func (c *Controller) StackSleep(ctx context.Context, name string) (*shoalapi.StackSleep, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if !visible.To(ctx).SeesStack(name) || len(snap.StackServices(name)) == 0 {
-		return nil, notFound("stack", name)
+		return nil, apierr.NotFound("stack", name)
 	}
 
 	return new(idle.Describe(snap, name, c.findObserved(), m.Store.Now())), nil
@@ -85,7 +86,7 @@ func (c *Controller) changeSleep(
 
 	return m.Update(ctx, func(tx *store.Tx) error {
 		if len(tx.StackServices(name)) == 0 {
-			return notFound("stack", name)
+			return apierr.NotFound("stack", name)
 		}
 
 		changes, err := plan(tx.Snapshot, m.Store.Now())
@@ -96,19 +97,12 @@ func (c *Controller) changeSleep(
 		for _, change := range changes {
 			tx.Write(change)
 		}
-		if who, ok := roles.PersonFrom(ctx); ok {
-			audit.Write(tx, who, cluster.Audit{
-				Action: action,
-				Object: cluster.KindStack,
-				Name:   name,
-				Stack:  name,
-			})
-		}
+		audit.WriteForStack(ctx, tx, name, action, "")
 		return nil
 	})
 }
 
-// checkSleep refuses a deploy whose stack has the label for sleep, and could not be woken. A way back is never refused
+// checkSleep refuses a deploy whose stack has the label for sleep, and could not be woken. A rollback is never refused
 // for that: its stack merely stays awake. snap has all of the submission, and before has none of it.
 func checkSleep(before, snap *store.Snapshot, sub *submission) error {
 	specs, hasSleeper := control.StackSpecs(snap, sub.stack), false
@@ -120,7 +114,7 @@ func checkSleep(before, snap *store.Snapshot, sub *submission) error {
 	}
 
 	if obstacle := idle.FindObstacle(specs); obstacle != "" {
-		return refusal("stack %s cannot have the label %s: %s", sub.stack, cluster.LabelSleepAfter, obstacle)
+		return apierr.Refusal("stack %s cannot have the label %s: %s", sub.stack, cluster.LabelSleepAfter, obstacle)
 	}
 
 	hasSlept := slices.ContainsFunc(before.StackServices(sub.stack), func(s *cluster.Service) bool {

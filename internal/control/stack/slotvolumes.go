@@ -1,8 +1,6 @@
 package stack
 
 import (
-	"fmt"
-	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -11,7 +9,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/lib/text"
@@ -138,52 +135,5 @@ func (s *submission) warnOfTransientVolumes(declared []control.ImageVolumes) {
 			"the data in the VOLUME %s is lost whenever its task is replaced: to keep the data, deploy once with "+
 				"'shoal deploy -p %s --mode compose'; for a cache, set %s=%s under deploy.labels",
 			text.ListSome(targets, 5), s.stack, cluster.LabelData, cluster.DataAny)
-	}
-}
-
-func describeUnreadVolumes(services []string) string {
-	return fmt.Sprintf("the image of %s cannot be read, so the data of a VOLUME in it would not move with its task "+
-		"to another node: name a volume for it", text.ListSome(services, 5))
-}
-
-// inheritSlotVolumes applies [cluster.LabelVolumesFrom]. The client has added the mounts that the files name.
-func (s *submission) inheritSlotVolumes(snap *store.Snapshot) error {
-	all := control.StackSpecs(snap, s.stack)
-	maps.Copy(all, s.specs())
-
-	for _, service := range s.Services {
-		inheritor := service.Spec
-		for _, entry := range strings.Fields(strings.ReplaceAll(inheritor.Labels[cluster.LabelVolumesFrom], ",", " ")) {
-			name, mode, _ := strings.Cut(entry, ":")
-			from, ok := all[s.stack+"_"+name]
-			if !ok || !cluster.WantsSlotVolumes(&from) || from.Mode.Global != nil {
-				return invalidArgument("%s cannot have the volumes of %s, which is missing, global or a job, or has %s=%s: "+
-					"mount a named volume in both", inheritor.Name, name, cluster.LabelData, cluster.DataAny)
-			}
-
-			for _, m := range slices.Clone(from.TaskTemplate.ContainerSpec.Mounts) {
-				switch {
-				case cluster.IsSlotVolume(from.Name, m):
-					m.Source, m.ReadOnly = strings.Replace(m.Source, "{{.Task.Slot}}", "1", 1), mode == "ro"
-					inheritMount(&inheritor, m)
-				case m.Type == mount.TypeVolume && m.Source == "":
-					s.report(check.ImageVolume,
-						"%s does not get %s of %s, which each task has anew: name the volume",
-						inheritor.Name, m.Target, name)
-				}
-			}
-		}
-	}
-	return nil
-}
-
-// inheritMount adds a mount to a service, unless that names another source for the path.
-func inheritMount(inheritor *swarm.ServiceSpec, m mount.Mount) {
-	c := inheritor.TaskTemplate.ContainerSpec
-	i := slices.IndexFunc(c.Mounts, func(own mount.Mount) bool { return path.Clean(own.Target) == path.Clean(m.Target) })
-	if i < 0 {
-		c.Mounts = append(c.Mounts, m)
-	} else if cluster.IsSlotVolume(inheritor.Name, c.Mounts[i]) {
-		c.Mounts = append(slices.Delete(c.Mounts, i, i+1), m)
 	}
 }

@@ -1,7 +1,6 @@
 package stack
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -16,12 +15,14 @@ import (
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
-// RollBackStack submits an earlier revision as a new one. Its services change side by side, and no step runs.
+// RollBackStack submits an earlier revision as a new one. Its services change side by side, and no migration runs.
 func (c *Controller) RollBackStack(
 	ctx context.Context,
 	stack string,
@@ -33,7 +34,7 @@ func (c *Controller) RollBackStack(
 }
 
 func (c *Controller) rollBack(ctx context.Context, stack string, r shoalapi.Rollback) (*shoalapi.Submitted, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -41,17 +42,17 @@ func (c *Controller) rollBack(ctx context.Context, stack string, r shoalapi.Roll
 		return nil, err
 	}
 	if r.IsExact && !m.IsFork() {
-		return nil, invalidArgument("IsExact is only for a dry run")
+		return nil, apierr.Invalid("IsExact is only for a dry run")
 	}
 
-	config, err := findRollback(snap, stack, r.To)
+	config, err := history.FindRollback(snap, stack, r.To)
 	if err != nil {
 		return nil, err
 	}
 
 	revision, err := cluster.ParseRevision(&config.Spec)
 	if err != nil {
-		return nil, invalidArgument("%s", err)
+		return nil, apierr.Invalid("%s", err)
 	}
 
 	sub := &submission{stack: stack, cause: transition.StackRollback, parsedBySpec: revision.ParsedBySpec}
@@ -62,18 +63,18 @@ func (c *Controller) rollBack(ctx context.Context, stack string, r shoalapi.Roll
 	sub.out.RolledBackTo = cluster.RevisionNumber(&config.Spec)
 	sub.dataMark = rollout.MarkOfRevision(snap, config)
 	sub.origin = fmt.Sprint("rollback to ", sub.out.RolledBackTo)
-	sub.PlannedOn, sub.Prune = new(latestNumber(snap, stack)), true
+	sub.PlannedOn, sub.Prune = new(history.LatestNumber(snap, stack)), true
 	sub.Allow, sub.ListsLosses = r.Allow, r.ListsLosses
 	sub.Files, sub.Attachments, sub.Commit = revision.Files, revision.Attachments, revision.Commit
 
 	awaited, chosen := rollout.Specs(revision.Services).Awaited(), map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(revision.Services)) {
 		spec := revision.Services[name]
-		for _, ref := range fileReferences(&spec) {
-			if chosen[*ref.id] == "" {
-				chosen[*ref.id] = sub.chooseVersion(snap, ref, r.IsExact)
+		for _, ref := range history.FileReferences(&spec) {
+			if chosen[*ref.Id] == "" {
+				chosen[*ref.Id] = sub.chooseVersion(snap, ref, r.IsExact)
 			}
-			*ref.id = chosen[*ref.id]
+			*ref.Id = chosen[*ref.Id]
 		}
 
 		if awaited[name] && !r.IsExact {
@@ -103,66 +104,45 @@ func (s *submission) warnOfSameRelease(snap *store.Snapshot, stack *cluster.Stac
 		Text: fmt.Sprintf("revision %d differs from revision %d only in its variables, so the release stays", target,
 			latest),
 	}
-	upToTarget := slices.DeleteFunc(listOutcomes(snap, stack), func(o cluster.Outcome) bool { return o.Number > target })
-	if earlier := findRollbackTarget(upToTarget); earlier > 0 {
+	upToTarget := slices.DeleteFunc(history.ListOutcomes(snap, stack), func(o cluster.Outcome) bool {
+		return o.Number > target
+	})
+	if earlier := history.FindRollbackTarget(upToTarget); earlier > 0 {
 		f.Remedy = s.offerHistory(fmt.Sprint("To go further back, add --to ", earlier))
 	}
 	s.add(f)
 }
 
-// findRollback returns the config of the revision with the given number, or for 0 that of the default.
-func findRollback(snap *store.Snapshot, stack string, number int) (*cluster.Config, error) {
-	outcomes := listOutcomes(snap, loadStack(snap, stack))
-	number = cmp.Or(number, findRollbackTarget(outcomes))
-
-	var numbers []int
-	for _, o := range outcomes {
-		if config, _ := store.Get[*cluster.Config](snap, o.ID); o.Number == number {
-			return config, nil
-		}
-		numbers = append(numbers, o.Number)
-	}
-
-	switch {
-	case len(numbers) == 0:
-		return nil, refusal("stack %s has no revision: revisions are made by deploys", stack)
-	case number != 0:
-		return nil, refusal("stack %s has no revision %d: there are %v", stack, number, numbers)
-	case len(numbers) == 1:
-		return nil, refusal("stack %s has one revision only: there is nothing to go back to", stack)
-	}
-	return nil, refusal("no earlier revision of stack %s went live: deploy again, or choose one with --to", stack)
-}
-
 // chooseVersion returns the ID for a revision's reference: its own, unless that is gone or a rotation has come since.
-func (s *submission) chooseVersion(snap *store.Snapshot, ref fileReference, isExact bool) string {
-	switch kept, latest := control.FindVersion(snap, *ref.id), ref.latest(snap); {
+func (s *submission) chooseVersion(snap *store.Snapshot, ref history.FileReference, isExact bool) string {
+	switch kept, latest := control.FindVersion(snap, *ref.Id), ref.Latest(snap); {
 	case latest.ID == "" || latest.ID == kept.ID: // the service's write refuses one that is missing
 	case kept.ID == "":
 		s.report(check.PartialRollback,
-			"%s %s: the revision's version is gone, using the current one", ref.kind, ref.name)
+			"%s %s: the revision's version is gone, using the current one", ref.Kind, ref.Name)
 		return latest.ID
 	case isExact:
 	case latest.HasRotatedOut(snap, kept):
 		advice := "rotate it to the old value"
-		if ref.kind == "secret" { // nobody may know the value
-			advice = fmt.Sprintf("run 'shoal secret rotate --to-version %d %s'", kept.VersionNumber(), ref.name)
+		if ref.Kind == "secret" { // nobody may know the value
+			advice = fmt.Sprintf("run 'shoal secret rotate --to-version %d %s'", kept.VersionNumber(), ref.Name)
 		}
 		s.report(check.PartialRollback,
 			"%[1]s %[2]s stays at version %[3]d, since '%[1]s rotate' has replaced the revision's version %[4]d: "+
-				"to go back, %[5]s", ref.kind, ref.name, latest.VersionNumber(), kept.VersionNumber(), advice)
+				"to go back, %[5]s", ref.Kind, ref.Name, latest.VersionNumber(), kept.VersionNumber(), advice)
 		return latest.ID
 	default:
-		s.act("Restoring version %d of %s %s", kept.VersionNumber(), ref.kind, ref.name)
+		s.act("Restoring version %d of %s %s", kept.VersionNumber(), ref.Kind, ref.Name)
 	}
-	return *ref.id
+	return *ref.Id
 }
 
 // keepFromRunning takes the replicas from a service that others await, unless it has completed with that spec. An old
 // migration must not meet newer tables.
 func (s *submission) keepFromRunning(snap *store.Snapshot, spec *swarm.ServiceSpec) {
-	old, exists := findInStack(snap, s.stack, spec.Name)
-	if exists && control.SameSpec(portable(visible.Whole(), snap, old.Spec), *spec) && depends.HasCompleted(snap, old) {
+	old, exists := snap.StackService(s.stack, spec.Name)
+	if exists && control.SameSpec(history.PortableSpec(visible.Whole(), snap, old.Spec), *spec) &&
+		depends.HasCompleted(snap, old) {
 		return
 	}
 

@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -21,7 +22,7 @@ func (s *submission) checkNewStops(snap *store.Snapshot) error {
 	var stopped []string
 	for _, service := range s.Services {
 		name := service.Spec.Name
-		live, exists := findInStack(snap, s.stack, name)
+		live, exists := snap.StackService(s.stack, name)
 		isNewStop := exists && cluster.IsStopped(&live.Spec) && slices.Contains(s.PlannedRunning, name)
 		if isNewStop && !cluster.IsStopped(&service.Spec) {
 			stopped = append(stopped, name)
@@ -35,7 +36,7 @@ func (s *submission) checkNewStops(snap *store.Snapshot) error {
 	if s.Commit != nil {
 		advice = "run 'shoal stack sync " + s.stack + "'"
 	}
-	return refusal("another command has stopped %s meanwhile, so nothing was changed.\nTo end the stop, %s",
+	return apierr.Refusal("another command has stopped %s meanwhile, so nothing was changed.\nTo end the stop, %s",
 		text.ListSome(stopped, 3), advice)
 }
 
@@ -73,7 +74,7 @@ func (s *submission) checkStoppedMigrations(snap *store.Snapshot, m driftMerge) 
 	var skipped, released string
 	for _, name := range slices.Sorted(maps.Keys(m.merged)) {
 		own, merged := m.own[name], m.merged[name]
-		live, exists := findInStack(snap, s.stack, name)
+		live, exists := snap.StackService(s.stack, name)
 		switch {
 		case !exists, merged.Mode.Replicated == nil, cluster.CodeOf(&merged) == cluster.CodeOf(&live.Spec):
 		case awaited[name] && cluster.IsStopped(&merged) && !cluster.IsStopped(&own):
@@ -86,6 +87,6 @@ func (s *submission) checkStoppedMigrations(snap *store.Snapshot, m driftMerge) 
 	if skipped == "" || released == "" {
 		return nil
 	}
-	return refusal("%s is stopped, so %s would get new code without its migration:\n"+
+	return apierr.Refusal("%s is stopped, so %s would get new code without its migration:\n"+
 		"add --no-deploy and then deploy, which starts the stopped services", skipped, released)
 }

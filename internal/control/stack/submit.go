@@ -18,10 +18,13 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/executor"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/control/stack/restorepoint"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -128,10 +131,10 @@ func (s *submission) listWarnings() (texts []string) {
 	return texts
 }
 
-// describeCaller returns who the table of package check takes the submission's user for. snap is the cluster state
-// without the submission.
+// describeCaller returns the submission's user as the table of package check classifies callers. snap is the cluster
+// state without the submission.
 func (s *submission) describeCaller(snap *store.Snapshot) check.Caller {
-	isCompose := hasComposeMode(listSpecsInForce(snap, s.stack)) || hasComposeMode(s.specs())
+	isCompose := rollout.HasComposeMode(listSpecsInForce(snap, s.stack)) || rollout.HasComposeMode(s.specs())
 	return check.Caller{
 		IsDockerCommand: s.OnlyWarns || !s.cause.IsDeploy(), // scripts rely on a rollback to go through
 		IsProtected:     control.IsProtected(snap, s.stack),
@@ -140,6 +143,15 @@ func (s *submission) describeCaller(snap *store.Snapshot) check.Caller {
 	}
 }
 
+// listSpecs returns the submitted specs in their order.
+func (s *submission) listSpecs() (all []swarm.ServiceSpec) {
+	for _, service := range s.Services {
+		all = append(all, service.Spec)
+	}
+	return all
+}
+
+// specs returns the submitted specs by name.
 func (s *submission) specs() rollout.Specs {
 	all := rollout.Specs{}
 	for _, service := range s.Services {
@@ -187,7 +199,7 @@ func newSubmission(ctx context.Context, stack string, r shoalapi.Submission) *su
 }
 
 func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Submitted, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +218,7 @@ func (c *Controller) submit(ctx context.Context, sub *submission) (*shoalapi.Sub
 	id := once.RecordID(ctx)
 	err = c.inOneGroup(ctx, func(ctx context.Context, d draft) (err error) {
 		attempt := sub.clone()
-		attempt.out.ID, attempt.caller = id, sub.describeCaller(d.snapshot())
+		attempt.out.ID, attempt.caller = id, sub.describeCaller(d.State())
 		made, err = d.submit(ctx, attempt)
 		return err
 	})
@@ -241,14 +253,14 @@ func (s *submission) validate(ctx context.Context, snap *store.Snapshot) error {
 		return err
 	}
 	if n := len(s.Services) + len(s.Networks) + len(s.Secrets) + len(s.Configs); n > control.MaxStackRecords {
-		return invalidArgument("stack %s has %d services, networks, secrets and configs, and a deploy may have %d: "+
+		return apierr.Invalid("stack %s has %d services, networks, secrets and configs, and a deploy may have %d: "+
 			"split it", s.stack, n, control.MaxStackRecords)
 	}
 
 	for _, kind := range s.Allow {
 		if !slices.Contains(shoalapi.DestructiveKinds, kind) && !shoalapi.IsAcceptance(kind) &&
 			!shoalapi.IsUnlock(kind) {
-			return invalidArgument("cannot allow %q: the kinds are %s", kind, text.List(shoalapi.DestructiveKinds))
+			return apierr.Invalid("cannot allow %q: the kinds are %s", kind, text.List(shoalapi.DestructiveKinds))
 		}
 	}
 
@@ -256,7 +268,7 @@ func (s *submission) validate(ctx context.Context, snap *store.Snapshot) error {
 	for _, service := range s.Services {
 		name := service.Spec.Name
 		if seen[name] || service.Spec.Labels[cluster.LabelStack] != s.stack {
-			return invalidArgument("service %q needs a name of its own, and the label %s=%s",
+			return apierr.Invalid("service %q needs a name of its own, and the label %s=%s",
 				name, cluster.LabelStack, s.stack)
 		}
 		seen[name] = true
@@ -268,8 +280,8 @@ func (s *submission) validate(ctx context.Context, snap *store.Snapshot) error {
 	return s.checkPortCount(snap)
 }
 
-// checkRestrictingLabels refuses files with a restriction that has no effect, even if the stack runs with it. Every way
-// back passes, and so does a change of variables that does not add the label: a password must stay easy to rotate.
+// checkRestrictingLabels refuses files with a restriction that has no effect, even if the stack runs with it. Every
+// rollback passes, and so does a change of variables that does not add the label: a password must stay easy to rotate.
 func (s *submission) checkRestrictingLabels(snap *store.Snapshot, spec *swarm.ServiceSpec) error {
 	if !s.cause.IsDeploy() {
 		return nil
@@ -284,7 +296,7 @@ func (s *submission) checkRestrictingLabels(snap *store.Snapshot, spec *swarm.Se
 
 // reconstructSubmitted finds the revision of a request that was applied: a new one, or the one that it has repeated.
 func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*shoalapi.Submitted, error) {
-	for _, o := range slices.Backward(loadStack(snap, sub.stack).Outcomes) {
+	for _, o := range slices.Backward(history.LoadStack(snap, sub.stack).Outcomes) {
 		if o.ID == id || sub.PlannedOn != nil && o.Number == *sub.PlannedOn {
 			sub.out.Number, sub.out.ID, sub.out.Findings = o.Number, o.ID, nil
 			sub.reportEach(check.StoredWarning, o.Warnings)
@@ -299,7 +311,7 @@ func reconstructSubmitted(snap *store.Snapshot, sub *submission, id string) (*sh
 // submit plans a submission, and writes all that it changes at once. In a dry run, that is all that it ever would.
 // It returns [deployPlan.completed].
 func (d draft) submit(ctx context.Context, sub *submission) (*submission, error) {
-	before := d.snapshot()
+	before := d.State()
 	if err := sub.checkNumber(before); err != nil {
 		return nil, err
 	}
@@ -320,8 +332,8 @@ func (d draft) submit(ctx context.Context, sub *submission) (*submission, error)
 
 	// The services get their specs later, stage by stage. Only a dry run keeps the rehearsal, to list its changes.
 	rehearsal := d
-	if !d.m.IsFork() {
-		rehearsal = d.onStore(d.m.Store.Fork())
+	if !d.Manager.IsFork() {
+		rehearsal = draft{d.Scratch()}
 	}
 
 	p, err := planDeploy(ctx, sub, before, rehearsal)
@@ -335,8 +347,8 @@ func (d draft) submit(ctx context.Context, sub *submission) (*submission, error)
 func (d draft) storeReferences(ctx context.Context, sub *submission) error {
 	// A preview's specs are narrowed first, because they name the secrets that it gets.
 	d.derivePreview(sub)
-	for i := range sub.Services { // or the label would count as a change by hand
-		control.HideIfSkipped(d.snapshot(), &sub.Services[i].Spec)
+	for i := range sub.Services { // or the label would count as a manual change
+		control.HideIfSkipped(d.State(), &sub.Services[i].Spec)
 	}
 
 	if err := d.prepareRestore(ctx, sub); err != nil {
@@ -350,7 +362,7 @@ func (d draft) storeReferences(ctx context.Context, sub *submission) error {
 		return err
 	}
 	if sub.isFromFiles() && sub.Variables != nil {
-		sub.vouchForImageVariables(ctx, d.snapshot())
+		sub.vouchForImageVariables(ctx, d.State())
 	}
 	return nil
 }
@@ -359,17 +371,17 @@ func (d draft) storeReferences(ctx context.Context, sub *submission) error {
 func (d draft) commit(ctx context.Context, before *store.Snapshot, p *deployPlan) error {
 	sub := p.completed
 	if p.acceptsInputs { // the revision records who has accepted its files
-		d.put(func(tx *store.Tx) { sub.inputs.Accept(ctx, tx, sub.stack) })
+		d.Put(func(tx *store.Tx) { sub.inputs.Accept(ctx, tx, sub.stack) })
 	}
 
-	if d.m.IsFork() {
+	if d.Manager.IsFork() {
 		d.beginMoves(sub) // the dry run lists them, even if no service changes
 		sub.warnOfFailedLookups(before, nil)
 		_, _, err := p.revision.Config(sub.stack, 0)
 		return err
 	}
 
-	d.putAll(p.locks)
+	d.Apply(p.locks...)
 
 	// The first moves of the rollout may create services, which must find their volumes and images.
 	if err := d.adoptVolumes(ctx, p.adoptions); err != nil {
@@ -391,12 +403,13 @@ func (s *submission) checkNumber(snap *store.Snapshot) error {
 		}
 	}
 
-	// Without its record, an admin's preview would become a stack with no fence and no end.
+	// Without its record, an admin's preview would become an ordinary stack, which has no preview's restrictions and
+	// never expires.
 	if s.Mark != "" && cmp.Or(snap.Preview(s.stack), &cluster.Preview{}).Mark != s.Mark {
-		return refusal("preview %s has ended meanwhile, so nothing was changed: repeat the command", s.stack)
+		return apierr.Refusal("preview %s has ended meanwhile, so nothing was changed: repeat the command", s.stack)
 	}
 
-	latest := latestNumber(snap, s.stack)
+	latest := history.LatestNumber(snap, s.stack)
 	switch {
 	case s.PlannedOn == nil || *s.PlannedOn == latest:
 		return nil
@@ -410,12 +423,13 @@ func (s *submission) checkNumber(snap *store.Snapshot) error {
 		latest, s.stack))
 }
 
-// reserve writes what a submission needs besides its services: the images that only a manager has, and the logins of
-// the settled services. It also makes the group conflict with a rotation or removal of what the changes refer to.
+// reserve writes what a submission needs besides its services: the images that only a manager has, and the registry
+// credentials of the settled services. It also makes the group conflict with a rotation or removal of what the changes
+// refer to.
 func (d draft) reserve(ctx context.Context, sub *submission, r *cluster.Rollout, settled []*cluster.ServiceChange) error {
 	for _, c := range settled {
 		if l := sub.lookups[c.Name]; c.Login != "" || l.HasLocalImages() {
-			if _, err := d.writeService(ctx, sub.stack, r, c, *c.Spec, l); err != nil {
+			if _, err := executor.WriteService(ctx, d.Draft, sub.stack, r, c, *c.Spec, l); err != nil {
 				return err
 			}
 		}
@@ -426,7 +440,7 @@ func (d draft) reserve(ctx context.Context, sub *submission, r *cluster.Rollout,
 			continue
 		}
 
-		if err := d.m.ReserveChange(ctx, c, sub.lookups[c.Name]); err != nil {
+		if err := d.Manager.ReserveChange(ctx, c, sub.lookups[c.Name]); err != nil {
 			return err
 		}
 	}
@@ -441,7 +455,7 @@ func (d draft) begin(
 	revision cluster.Revision,
 	r *cluster.Rollout,
 ) error {
-	wasLive := stack.Rollout == nil || findSuccessor(d.snapshot(), stack) != nil
+	wasLive := stack.Rollout == nil || executor.FindSuccessor(d.State(), stack) != nil
 	inputs, lastNumber := stack.InputsInForce(), stack.Latest().Number
 	d.resumeHistory(stack)
 	if err := d.saveRemovedState(ctx, sub, stack); err != nil {
@@ -454,21 +468,21 @@ func (d draft) begin(
 	}
 
 	if !isNew && len(r.Changes) == 0 {
-		sub.warnOfSameRelease(d.snapshot(), stack)
+		sub.warnOfSameRelease(d.State(), stack)
 	}
 
-	d.withdraw(stack, func(s *cluster.Service) bool {
+	executor.Withdraw(d.Draft, stack, func(s *cluster.Service) bool {
 		return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool {
 			return c.ID == s.ID && c.Spec != nil && (!r.IsStaged || rollout.HasTemplate(s, c.Spec))
 		})
 	})
 
-	d.markFailedDeploy(stack.Rollout, stack.FindOutcome(lastNumber))
+	executor.MarkFailedDeploy(d.Draft, stack.Rollout, stack.FindOutcome(lastNumber))
 	if sub.noCheckpoint != "" {
-		d.noteNoCheckpoint(stack, sub.noCheckpoint)
+		executor.NoteNoCheckpoint(d.Draft, stack, sub.noCheckpoint)
 	}
 
-	stack.Project = sub.mergeProject(d.snapshot())
+	stack.Project = sub.mergeProject(d.State())
 	d.recordInputs(sub, stack, inputs)
 	d.inheritDataMark(sub, stack)
 	d.resumeImageUpdates(sub, stack)
@@ -480,24 +494,24 @@ func (d draft) begin(
 	o.KeptCode, o.Pruned = sub.carried.code, sub.carried.pruned
 	r.FollowsUnsafeAttempt = !isNew && !o.WasLive && !o.LeftDataAlone
 	o.LeftFiles, o.HostFolders, o.HasOnlyAppended, o.LeftDataAlone = nil, nil, false, false
-	r.RouteChecks = readiness.Plan(d.snapshot(), stack, r)
+	r.RouteChecks = readiness.PlanRouteChecks(d.State(), stack, r)
 	stack.Rollout = r
-	r.Healthy = rollout.ListHealthy(d.snapshot(), stack)
+	r.Healthy = rollout.ListHealthy(d.State(), stack)
 	d.beginRestore(ctx, sub, stack)
 	sub.out.Number, sub.out.ID = o.Number, o.ID
 	d.keepVariablesUndo(sub)
 	sub.out.IsUnchanged = !isNew && wasLive && len(r.Changes) == 0
 
-	_, err = d.advance(ctx, stack)
+	_, err = executor.Advance(ctx, d.Draft, stack)
 	if err == nil && sub.OnlyRepeats && (!sub.out.IsUnchanged || stack.Latest().State != cluster.RevisionLive) {
-		return refusal("that is not the live revision of stack %s", stack.ID)
+		return apierr.Refusal("that is not the live revision of stack %s", stack.ID)
 	}
 	return err
 }
 
 // listWithoutRestart returns the [cluster.Stack.WithoutRestart] after a submission.
 func (d draft) listWithoutRestart(sub *submission, stack *cluster.Stack) (names []string) {
-	all := control.StackSpecs(d.snapshot(), sub.stack)
+	all := control.StackSpecs(d.State(), sub.stack)
 	maps.Copy(all, sub.specs())
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		isWithout, isKnown := sub.IsWithoutRestart[name]
@@ -508,15 +522,7 @@ func (d draft) listWithoutRestart(sub *submission, stack *cluster.Stack) (names 
 	return names
 }
 
-// findInStack returns the service of that name, unless it is another stack's.
-func findInStack(snap *store.Snapshot, stack, name string) (*cluster.Service, bool) {
-	if s, ok := snap.ServiceByName(name); ok && s.Spec.Labels[cluster.LabelStack] == stack {
-		return s, true
-	}
-	return nil, false
-}
-
-// failedTo words err, unless it is nil, as Docker's deploy does.
+// failedTo wraps err in the wording of Docker's deploy. It returns nil if err is nil.
 func failedTo(action, name string, err error) error {
 	if err == nil {
 		return nil

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,7 +16,10 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/history"
+	"shoal.dev/shoal/internal/control/stack/imageprep"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 const (
@@ -40,9 +42,9 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 
 	for i := range sub.Services {
 		s := &sub.Services[i]
-		olds[i], _ = findInStack(snap, sub.stack, s.Spec.Name)
-		for _, r := range fileReferences(&s.Spec) {
-			*r.id = cmp.Or(*r.id, r.name)
+		olds[i], _ = snap.StackService(sub.stack, s.Spec.Name)
+		for _, r := range history.FileReferences(&s.Spec) {
+			*r.Id = cmp.Or(*r.Id, r.Name)
 		}
 		if err := control.CheckServiceSpec(s.Spec, s.Login); err != nil {
 			return failed(i, err)
@@ -104,7 +106,10 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 		sub.warnOfMovedVolumes(olds, declared)
 		sub.addSlotVolumes(declared)
 		sub.warnOfTransientVolumes(declared)
-		return sub.inheritSlotVolumes(snap)
+
+		warnings, err := imageprep.InheritSlotVolumes(snap, sub.stack, sub.listSpecs())
+		sub.reportEach(check.ImageVolume, warnings)
+		return err
 	}
 	return nil
 }
@@ -114,10 +119,10 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 func (s *submission) checkPlatform(snap *store.Snapshot, spec *swarm.ServiceSpec, old *cluster.Service) error {
 	switch mismatch := control.DescribePlatformMismatch(snap, spec, old); {
 	case mismatch == "":
-	case s.RunsJobs, s.cause.GoesBack(), isScaledToZero(spec), spec.Mode.Global != nil && old == nil:
+	case s.RunsJobs, s.cause.GoesBack(), cluster.IsStopped(spec), spec.Mode.Global != nil && old == nil:
 		s.report(check.ImageLookup, "%s", mismatch)
 	default:
-		return refusal("%s", mismatch)
+		return apierr.Refusal("%s", mismatch)
 	}
 	return nil
 }
@@ -161,35 +166,12 @@ func (c *Controller) pinImages(ctx context.Context, sub *submission) map[string]
 
 		image := cluster.ImageOf(&s.Spec)
 		if found, err := answers[question{image, s.Login}](); err == nil {
-			pinTo(&s.Spec.TaskTemplate, found)
+			imageprep.PinDigest(&s.Spec.TaskTemplate, found)
 		} else {
 			errs[s.Spec.Name] = err
 		}
 	}
 	return errs
-}
-
-// pinTo adds an image's digest and platforms to a template that lacks them. The result must equal that of Docker's
-// client, or a change of clients would replace the tasks.
-func pinTo(t *swarm.TaskSpec, image *registry.DistributionInspect) {
-	if _, digest := cluster.SplitDigest(t.ContainerSpec.Image); digest == "" {
-		t.ContainerSpec.Image += "@" + image.Descriptor.Digest.String()
-	}
-
-	var platforms []swarm.Platform
-	for _, p := range image.Platforms {
-		platform := swarm.Platform{Architecture: p.Architecture, OS: p.OS}
-		if strings.EqualFold(p.Architecture, "arm") { // nodes report variants, such as armv7l
-			platform.Architecture = ""
-		}
-		if p.OS != "unknown" && p.Architecture != "unknown" && !slices.Contains(platforms, platform) {
-			platforms = append(platforms, platform)
-		}
-	}
-
-	if placement := cmp.Or(t.Placement, &swarm.Placement{}); len(platforms) > 0 && len(placement.Platforms) == 0 {
-		placement.Platforms, t.Placement = platforms, placement
-	}
 }
 
 // joinFollowers gives a new service that follows a tag the image that the tag's other followers keep. By now the tag

@@ -7,14 +7,17 @@ import (
 	"slices"
 
 	"github.com/moby/moby/api/types/network"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/history"
+	"shoal.dev/shoal/internal/control/stack/previews"
+	"shoal.dev/shoal/internal/control/stack/variables"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 // storeObjects writes the networks, secrets and configs of a deploy, and gives its services their IDs. No task gets a
@@ -27,10 +30,10 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 		return err
 	}
 
-	if p := d.snapshot().Preview(sub.stack); p != nil {
-		d.renewPreview(p)
+	if p := d.State().Preview(sub.stack); p != nil {
+		previews.Renew(d.Draft, p)
 		for _, s := range sub.Services {
-			if err := d.storePreviewSecrets(ctx, p, &s.Spec); err != nil {
+			if err := previews.StoreSecrets(ctx, d.Draft, p, &s.Spec); err != nil {
 				return err
 			}
 		}
@@ -45,12 +48,12 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 	secrets := slices.Clone(sub.Secrets)
 	var revived []string
 	for _, spec := range sub.GeneratedSecrets {
-		_, exists := d.snapshot().SecretByName(spec.Name)
-		if !exists && d.snapshot().Variables(sub.stack, false).Secrets[spec.Name] != nil {
+		_, exists := d.State().SecretByName(spec.Name)
+		if !exists && d.State().Variables(sub.stack, false).Secrets[spec.Name] != nil {
 			revived = append(revived, spec.Name)
 		}
 
-		if err := d.generateSecret(ctx, sub.stack, &spec); err != nil {
+		if err := variables.GenerateSecret(ctx, d.Draft, sub.stack, &spec); err != nil {
 			return failedTo("generate secret", spec.Name, err)
 		}
 		secrets = append(secrets, spec)
@@ -79,35 +82,35 @@ func (d draft) storeObjects(ctx context.Context, sub *submission) error {
 
 	// A value that has outlived its secret may come from an operator's rotation, so its author is unknown.
 	for _, name := range revived {
-		secret, _ := d.snapshot().SecretByName(name)
-		d.put(func(tx *store.Tx) { control.SetInputAuthor(tx, secret, nil) })
+		secret, _ := d.State().SecretByName(name)
+		d.Put(func(tx *store.Tx) { control.SetInputAuthor(tx, secret, nil) })
 	}
 
-	snap := d.snapshot()
+	snap := d.State()
 	base, err := sub.findBaseVersions(snap)
 	if err != nil {
 		return err
 	}
 
 	for i := range sub.Services {
-		for _, r := range fileReferences(&sub.Services[i].Spec) {
+		for _, r := range history.FileReferences(&sub.Services[i].Spec) {
 			// The service's write refuses one that is missing or hidden.
-			*r.id = cmp.Or(base[fileName{r.kind, r.name}], r.latest(snap).ID, r.name)
+			*r.Id = cmp.Or(base[fileName{r.Kind, r.Name}], r.Latest(snap).ID, r.Name)
 		}
 	}
 	return nil
 }
 
 func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.CreateRequest) error {
-	n, exists := d.snapshot().NetworkByName(r.Name)
+	n, exists := d.State().NetworkByName(r.Name)
 	if !exists || n.Spec.Labels[cluster.LabelStack] != sub.stack {
 		if r.Driver != "overlay" && r.Scope != "swarm" {
-			return failedTo("create network", r.Name, invalidArgument(
+			return failedTo("create network", r.Name, apierr.Invalid(
 				"the driver %q makes a network of one host, which no service can use: give it the driver overlay",
 				r.Driver))
 		}
-		if d.m.CheckNetworkName != nil {
-			if err := d.m.CheckNetworkName(r.Name); err != nil {
+		if d.Manager.CheckNetworkName != nil {
+			if err := d.Manager.CheckNetworkName(r.Name); err != nil {
 				return failedTo("create network", r.Name, err)
 			}
 		}
@@ -118,8 +121,9 @@ func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.Crea
 	}
 
 	if r.Internal && !n.Spec.Internal && sub.cause == transition.Deploy {
-		return refusal("network %s cannot become internal in place, so its tasks would keep their outbound access: "+
-			"give the network a new name", r.Name)
+		return apierr.Refusal(
+			"network %s cannot become internal in place, so its tasks would keep their outbound access: "+
+				"give the network a new name", r.Name)
 	}
 
 	for _, setting := range []struct {
@@ -150,9 +154,9 @@ func storeFile[Record cluster.Object, Spec any](
 	create func(context.Context, Spec) (string, error),
 	update func(context.Context, string, uint64, Spec) error,
 ) error {
-	old, exists := find(d.snapshot(), name)
+	old, exists := find(d.State(), name)
 	kind := string(old.Kind())
-	if !exists || !visible.To(ctx).Sees(d.snapshot(), old) {
+	if !exists || !visible.To(ctx).Sees(d.State(), old) {
 		sub.act("Creating %s %s", kind, name)
 		_, err := create(ctx, spec)
 		return failedTo("create "+kind, name, err)
@@ -168,40 +172,8 @@ func storeFile[Record cluster.Object, Spec any](
 		return nil
 	}
 
-	if latest, _ := find(d.snapshot(), name); latest.Key() != old.Key() {
+	if latest, _ := find(d.State(), name); latest.Key() != old.Key() {
 		sub.act("Rotating %s %s", kind, name)
 	}
 	return failedTo("update "+kind, name, err)
-}
-
-// fileReference is a spec's reference to a "secret" or a "config".
-type fileReference struct {
-	kind, name string
-	id         *string
-}
-
-func fileReferences(spec *swarm.ServiceSpec) (all []fileReference) {
-	c := cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{})
-	for _, r := range c.Secrets {
-		if r != nil {
-			all = append(all, fileReference{"secret", r.SecretName, &r.SecretID})
-		}
-	}
-	for _, r := range c.Configs {
-		if r != nil {
-			all = append(all, fileReference{"config", r.ConfigName, &r.ConfigID})
-		}
-	}
-	return all
-}
-
-// latest returns the version that has the reference's name now, or the zero value.
-func (r fileReference) latest(snap *store.Snapshot) control.FileVersion {
-	if s, ok := snap.SecretByName(r.name); ok && r.kind == "secret" {
-		return control.FindVersion(snap, s.ID)
-	}
-	if c, ok := snap.ConfigByName(r.name); ok && r.kind == "config" {
-		return control.FindVersion(snap, c.ID)
-	}
-	return control.FileVersion{}
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -18,14 +17,14 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/passwords"
 	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/control/stack/variables"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/text"
 )
-
-// maxGeneratedSecrets limits the values that one stack's [cluster.Variables.Secrets] keeps.
-const maxGeneratedSecrets = 50
 
 // isFromFiles reports whether a client has made the specs from Compose files, so that the swarm must complete them.
 func (s *submission) isFromFiles() bool { return s.cause.IsDeploy() || s.BasedOn != 0 }
@@ -33,13 +32,13 @@ func (s *submission) isFromFiles() bool { return s.cause.IsDeploy() || s.BasedOn
 // storeVariables checks that the client has read the current variables, and writes the submission's change of them.
 func (d draft) storeVariables(ctx context.Context, sub *submission) error {
 	if sub.Variables != nil {
-		sub.noteFilesAuthor(ctx, d.snapshot())
+		sub.noteFilesAuthor(ctx, d.State())
 	}
 
-	old := d.snapshot().VariablesForDeploy(sub.stack)
+	old := d.State().VariablesForDeploy(sub.stack)
 	switch {
 	case sub.Variables == nil && sub.VariableChange != nil:
-		return invalidArgument("a submission with a VariableChange also needs Variables")
+		return apierr.Invalid("a submission with a VariableChange also needs Variables")
 	case sub.Variables == nil: // checkDestructive judges a client that has not read them
 		return nil
 	case sub.Variables.Number != old.Number:
@@ -49,11 +48,11 @@ func (d draft) storeVariables(ctx context.Context, sub *submission) error {
 		return nil
 	}
 
-	if err := d.changeVariables(ctx, d.snapshot().Variables(sub.stack, false), *sub.VariableChange); err != nil {
+	if err := variables.Change(ctx, d.Draft, d.State().Variables(sub.stack, false), *sub.VariableChange); err != nil {
 		return err
 	}
 
-	changed := d.snapshot().VariablesForDeploy(sub.stack)
+	changed := d.State().VariablesForDeploy(sub.stack)
 	if changed.Number == old.Number {
 		return nil
 	}
@@ -72,71 +71,27 @@ func (d draft) storeVariables(ctx context.Context, sub *submission) error {
 func checkDependents(change cluster.VariableChange, old, changed cluster.VariableSet) error {
 	for _, id := range old.ListDependents(change, changed) {
 		if !slices.Contains(change.Dependents, id) {
-			return refusal("this also changes variable %s, and the client is too old to follow that:\n"+
+			return apierr.Refusal("this also changes variable %s, and the client is too old to follow that:\n"+
 				"upgrade the client, or add --no-deploy and then deploy", id)
 		}
 	}
 	return nil
 }
 
-// keepVariablesUndo stores what [draft.settleVariables] needs, once the submission has its revision.
+// keepVariablesUndo stores what [variables.Settle] needs, once the submission has its revision.
 func (d draft) keepVariablesUndo(sub *submission) {
 	if sub.undo == nil {
 		return
 	}
 
-	record := cluster.ShallowCopy(d.snapshot().Variables(sub.stack, false))
+	record := cluster.ShallowCopy(d.State().Variables(sub.stack, false))
 	record.Undo = sub.undo
 	record.Undo.Revision = sub.out.ID
-	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
+	d.Apply(store.PutSpec(record))
 }
 
-// settleVariables takes back the variables of a revision that is rolled back automatically, unless a service goes on
-// working with them. If the revision ends in any other way, it forgets the earlier values.
-func (d draft) settleVariables(stack *cluster.Stack) {
-	record := cluster.ShallowCopy(d.snapshot().Variables(stack.ID, false))
-	if record.Undo == nil {
-		return
-	}
-
-	switch latest := stack.Latest(); {
-	case latest.ID != record.Undo.Revision: // a later revision has been made with the new values
-	case latest.WentBack && len(latest.Working) == 0:
-		record.Unaccepted = revertAuthors(record)
-		record.VariableSet = record.Revert(*record.Undo)
-	case stack.IsRollingOut():
-		return
-	}
-
-	record.Undo = nil
-	d.put(func(tx *store.Tx) { tx.Write(store.PutSpec(record)) })
-}
-
-// generateSecret gives the spec of a missing secret the value that it had before `stack rm`, or else a new value.
-func (d draft) generateSecret(ctx context.Context, stack string, spec *swarm.SecretSpec) error {
-	spec.Data = nil
-	if _, exists := d.snapshot().SecretByName(spec.Name); exists {
-		return nil
-	}
-
-	record := d.snapshot().Variables(stack, false).Clone().(*cluster.Variables)
-	spec.Data = record.Secrets[spec.Name]
-	switch {
-	case spec.Data != nil:
-		return nil
-	case len(record.Secrets) >= maxGeneratedSecrets:
-		return invalidArgument("a stack can have %d generated secrets: give this secret a file", maxGeneratedSecrets)
-	case record.Secrets == nil:
-		record.Secrets = map[string][]byte{}
-	}
-
-	spec.Data = []byte(cluster.GenerateValue())
-	record.Secrets[spec.Name] = spec.Data
-	return d.writeVariables(ctx, record)
-}
-
-// findLockouts returns the losses of the passwords in whose place a submission generates secrets. before is the cluster
-// state without the submission.
+// findLockouts returns a finding for each secret that a submission generates although existing data may need an earlier
+// value. before is the cluster state without the submission.
 func (d draft) findLockouts(
 	ctx context.Context,
 	sub *submission,
@@ -176,7 +131,7 @@ func (s *submission) findBaseVersions(snap *store.Snapshot) (map[fileName]string
 		return ids, nil
 	}
 
-	config, err := findRollback(snap, s.stack, s.BasedOn)
+	config, err := history.FindRollback(snap, s.stack, s.BasedOn)
 	if err != nil {
 		return nil, err
 	}
@@ -189,9 +144,9 @@ func (s *submission) findBaseVersions(snap *store.Snapshot) (map[fileName]string
 		isSubmitted[fileName{"config", spec.Name}] = true
 	}
 
-	for _, spec := range readRevision(config).Services {
-		for _, ref := range fileReferences(&spec) {
-			if name := (fileName{ref.kind, ref.name}); !isSubmitted[name] && ids[name] == "" {
+	for _, spec := range history.ReadRevision(config).Services {
+		for _, ref := range history.FileReferences(&spec) {
+			if name := (fileName{ref.Kind, ref.Name}); !isSubmitted[name] && ids[name] == "" {
 				ids[name] = s.chooseVersion(snap, ref, false)
 			}
 		}
@@ -272,8 +227,8 @@ func (s *submission) keepCurrentVariables(snap *store.Snapshot, revision cluster
 // wasTakenBack reports whether a user has already rolled a service back to its spec in a revision. It then does not run
 // with the stored values, which may be what has made it crash, and a rollback of the stack must not give it those.
 func wasTakenBack(snap *store.Snapshot, stack, name string, revision cluster.Revision) bool {
-	service, exists := findInStack(snap, stack, name)
-	return exists && transition.IsRollback(service) && hasSpecOf(snap, revision, &service.Spec)
+	service, exists := snap.StackService(stack, name)
+	return exists && transition.IsRollback(service) && history.HasSpecOf(snap, revision, &service.Spec)
 }
 
 // refreshSources gives the latest revision the files of a deploy that has changed no service. If a value was replaced by
@@ -285,9 +240,9 @@ func (d draft) refreshSources(ctx context.Context, sub *submission, config *clus
 		return
 	}
 
-	kept := readRevision(config)
+	kept := history.ReadRevision(config)
 	hasOtherFiles := !slices.Equal(kept.Files, next.Files) || !slices.Equal(kept.Attachments, next.Attachments)
-	author, nextAuthor := findFilesAuthor(d.snapshot(), sub.stack, kept), use.FilesBy
+	author, nextAuthor := variables.FindFilesAuthor(d.State(), sub.stack, kept), use.FilesBy
 	isAcceptance := nextAuthor != nil && nextAuthor.IsAdmin && !author.IsAdmin
 	switch {
 	case kept.Variables != nil && !usesVariables(kept.Variables) && !usesVariables(use) && !isAcceptance:
@@ -310,7 +265,7 @@ func (d draft) refreshSources(ctx context.Context, sub *submission, config *clus
 
 	refreshed := cluster.ShallowCopy(config)
 	refreshed.Spec.Data = spec.Data
-	d.put(func(tx *store.Tx) {
+	d.Put(func(tx *store.Tx) {
 		tx.Write(store.PutSpec(refreshed))
 		if who, ok := roles.PersonFrom(ctx); ok && (hasOtherFiles || isAcceptance) {
 			audit.Write(tx, who, cluster.Audit{

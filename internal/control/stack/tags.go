@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/control/transition"
@@ -25,9 +26,6 @@ import (
 
 // maxFailureLength limits what a service keeps of a registry's error, in characters.
 const maxFailureLength = 300
-
-// imageUpdateOrigin begins the [cluster.Outcome.Origin] of an automatic image update.
-const imageUpdateOrigin = "tag "
 
 // tagChecker is the author of the updates that checks of tags make.
 var tagChecker = roles.Admin("shoal", cluster.LabelImageCheck)
@@ -135,15 +133,15 @@ func (c *Controller) submitTags(
 
 	services, awaited := snap.StackServices(stack), control.StackSpecs(snap, stack).Awaited()
 	for _, s := range services {
-		isBusy := isUpdating(s) && !awaited[s.Spec.Name] // a failed migration is what the next image mends
+		isBusy := isUpdating(s) && !awaited[s.Spec.Name] // a failed migration may be fixed by the next image
 		if cluster.FollowsTag(&s.Spec) && (isBusy || slices.Contains(s.TagStatus().Rejected, digests[tagOf(s)])) {
 			delete(digests, tagOf(s))
 		}
 	}
 
 	sub := &submission{stack: stack, cause: transition.ImageUpdate, plannedOn: services}
-	sub.PlannedOn = new(latestNumber(snap, stack))
-	sub.origin = imageUpdateOrigin + text.List(slices.Sorted(maps.Keys(digests)))
+	sub.PlannedOn = new(history.LatestNumber(snap, stack))
+	sub.origin = history.ImageUpdateOrigin + text.List(slices.Sorted(maps.Keys(digests)))
 	for _, s := range services {
 		if len(policy.ListWithdrawn(snap, s)) > 0 {
 			continue // an operator may have chosen the tag, and would keep the host path by pushing to it
@@ -159,7 +157,7 @@ func (c *Controller) submitTags(
 
 	isPaused := rollout.DescribeImagePause(snap, stack) != ""
 	awaitsManagers := len(snap.OldManagers(cluster.Level)) > 0
-	if len(sub.Services) == 0 || loadStack(snap, stack).IsRollingOut() || isPaused || awaitsManagers {
+	if len(sub.Services) == 0 || history.LoadStack(snap, stack).IsRollingOut() || isPaused || awaitsManagers {
 		return nil
 	}
 

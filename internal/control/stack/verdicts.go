@@ -17,7 +17,7 @@ import (
 
 // Verdicts returns the verdicts on the services of a stack or, if that is "", on all; see [shoalapi.PathVerdicts].
 func (c *Controller) Verdicts(ctx context.Context, stack string) ([]shoalapi.Verdict, error) {
-	m, snap, err := c.readSnapshot(ctx)
+	m, snap, err := c.control.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}

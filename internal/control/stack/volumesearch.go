@@ -20,8 +20,11 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/operation"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -118,13 +121,13 @@ func (s *submission) listNewVolumes(snap *store.Snapshot) (search volumeSearch) 
 		return isDeployed || len(d.Options) == 0 || isTemplate(fmt.Sprint(d.Options))
 	})
 
-	if !hasComposeMode(s.specs()) || snap.Preview(s.stack) != nil { // a preview gets volumes of its own
+	if !rollout.HasComposeMode(s.specs()) || snap.Preview(s.stack) != nil { // a preview gets volumes of its own
 		return search
 	}
 
 	mounted := listVolumeSources(deployed)
 	isUnknown := func(name string) bool {
-		return !isTemplate(name) && !slices.Contains(mounted, name) && !isTracked(snap, name)
+		return !isTemplate(name) && !slices.Contains(mounted, name) && !history.IsTracked(snap, name)
 	}
 	for _, name := range listVolumeSources(specs) {
 		if slices.Contains(s.ExternalVolumes, name) && isUnknown(name) {
@@ -139,7 +142,7 @@ func (s *submission) listNewVolumes(snap *store.Snapshot) (search volumeSearch) 
 	for name, d := range control.ListDeclaredVolumes(staysWithData...) {
 		isLocal := cmp.Or(d.Name, "local") == "local" && d.Options["device"] == ""
 		if isLocal && !cluster.IsAnchor(name) && isUnknown(name) {
-			search.importable = addSorted(search.importable, name)
+			search.importable = strlist.AddSorted(search.importable, name)
 		}
 	}
 	return search
@@ -148,17 +151,12 @@ func (s *submission) listNewVolumes(snap *store.Snapshot) (search volumeSearch) 
 // isTemplate reports whether only a task knows a text's value.
 func isTemplate(s string) bool { return strings.Contains(s, "{{") }
 
-// isTracked reports whether the cluster state knows a volume, which it also does while the volume's node is down.
-func isTracked(snap *store.Snapshot, name string) bool {
-	return len(slices.Collect(snap.VolumesByName(name))) > 0
-}
-
 // listVolumeSources returns the sorted names of the volumes that the specs mount.
 func listVolumeSources(specs []swarm.ServiceSpec) (names []string) {
 	for _, spec := range specs {
 		for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
 			if m.Type == mount.TypeVolume {
-				names = addSorted(names, m.Source)
+				names = strlist.AddSorted(names, m.Source)
 			}
 		}
 	}
@@ -207,7 +205,7 @@ func (s *submission) planVolumes(ctx context.Context, snap *store.Snapshot) ([]c
 
 	var adoptions []cluster.VolumeRequest
 	for _, name := range slices.Concat(search.external, search.importable) {
-		if isTracked(snap, name) { // another deploy has adopted it since the search
+		if history.IsTracked(snap, name) { // another deploy has adopted it since the search
 			continue
 		}
 
@@ -215,7 +213,7 @@ func (s *submission) planVolumes(ctx context.Context, snap *store.Snapshot) ([]c
 		switch {
 		case !slices.Contains(search.external, name):
 			node = s.planImportedVolume(name)
-		case !actsAsAdmin(ctx) && s.isForeignVolume(name):
+		case !roles.ActsAsAdmin(ctx) && s.isForeignVolume(name):
 			s.add(shoalapi.PlanFinding{
 				Code:   check.ForeignVolume,
 				Text:   fmt.Sprintf("external volume %q was created for another stack", name),
@@ -349,11 +347,11 @@ func (s *submission) reportOldOptions() {
 
 // hostHasVolume reports whether the manager's own host has a volume. That takes no request to another node.
 func (d draft) hostHasVolume(ctx context.Context, name string) bool {
-	if d.m.ListVolumes == nil {
+	if d.Manager.ListVolumes == nil {
 		return false
 	}
 
-	all, _ := d.m.ListVolumes(ctx, d.m.NodeID) // an engine that fails has none
+	all, _ := d.Manager.ListVolumes(ctx, d.Manager.NodeID) // an engine that fails has none
 	return slices.ContainsFunc(all, func(v volume.Volume) bool { return v.Name == name })
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
 // Cause is why a service gets another spec. This is the one list of them. Three packages act on a cause: this one says
@@ -98,7 +98,7 @@ func (r Revert) Spec(s *cluster.Service) (back *swarm.ServiceSpec, kept []string
 		kept = rule.keepDrift(back, s, r.Change)
 	}
 	if rule.keepsRestrictions {
-		kept = append(kept, destructive.KeepRestrictions(back, &current)...)
+		kept = append(kept, exposure.KeepRestrictions(back, &current)...)
 	}
 	return back, kept
 }
@@ -121,7 +121,7 @@ func keepClosed(back *swarm.ServiceSpec, s *cluster.Service, c *cluster.ServiceC
 	if c.Progress != cluster.ChangeMade || IsRollback(s) {
 		return nil
 	}
-	return destructive.KeepClosed(back, c.Spec, &s.Spec)
+	return exposure.KeepClosed(back, c.Spec, &s.Spec)
 }
 
 // keepChangedExposure keeps the labels of an exposure that another command has changed before the rollout's last move.

@@ -2,7 +2,7 @@ package view
 
 import (
 	"shoal.dev/shoal/internal/api/console/wire"
-	"shoal.dev/shoal/internal/control/stack"
+	"shoal.dev/shoal/internal/control/stack/previews"
 	"shoal.dev/shoal/internal/control/visible"
 )
 
@@ -14,7 +14,7 @@ func (r Reader) addPreviews(out *wire.Stack) {
 	}
 
 	for _, record := range records {
-		p := stack.DescribePreview(visible.For(r.Person), r.Records, record)
+		p := previews.Describe(visible.For(r.Person), r.Records, record)
 		out.Previews = append(out.Previews, wire.StackPreview{
 			Stack:   p.ID,
 			State:   p.Status,

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
+	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -38,10 +39,8 @@ type planBuilder struct {
 	writingHooks []*cluster.Task
 	// meeting is nil unless the service has companions.
 	meeting *homes.Meeting
-	// lastReady returns the task that has become ready most recently, or nil. It searches once.
-	lastReady func() *cluster.Task
-	// lastReadyWithSpec is the same among the tasks with the spec in force.
-	lastReadyWithSpec func() *cluster.Task
+	// ports finds the ports that new tasks must open before they are ready.
+	ports readiness.PortFinder
 	// lendsNamespace returns the result of hasBorrower. It searches once.
 	lendsNamespace func() bool
 	// presentHostnames returns the result of findPresentHostnames. It searches once.
@@ -56,6 +55,7 @@ type planBuilder struct {
 // creation.
 func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.Env) (b *planBuilder, hasTemplate bool) {
 	inForce, hasTemplate := svc.InForce()
+	lendsNamespace := sync.OnceValue(func() bool { return hasBorrower(snap, svc) })
 	return &planBuilder{
 		snap:         snap,
 		env:          env,
@@ -65,10 +65,9 @@ func newPlanBuilder(snap *store.Snapshot, svc *cluster.Service, env reconcile.En
 		usesMesh:     snap.NeedsMesh(svc),
 		writingHooks: findWritingHooks(snap, svc),
 
-		lastReady:         sync.OnceValue(func() *cluster.Task { return findLastReady(snap, svc, false) }),
-		lastReadyWithSpec: sync.OnceValue(func() *cluster.Task { return findLastReady(snap, inForce, true) }),
-		lendsNamespace:    sync.OnceValue(func() bool { return hasBorrower(snap, svc) }),
-		presentHostnames:  sync.OnceValue(func() map[string]string { return findPresentHostnames(snap, svc) }),
+		ports:            readiness.NewPortFinder(snap, svc, inForce, lendsNamespace),
+		lendsNamespace:   lendsNamespace,
+		presentHostnames: sync.OnceValue(func() map[string]string { return findPresentHostnames(snap, svc) }),
 	}, hasTemplate
 }
 
@@ -134,10 +133,10 @@ func (b *planBuilder) newTaskOf(svc *cluster.Service, id slotID) *cluster.Task {
 
 	if svc.JobStatus == nil {
 		if isCompose || cluster.MaySleep(&svc.Spec) {
-			t.AwaitedPorts = b.findAwaitedPorts(svc)
-			t.Expectation = cluster.ExpectPorts(b.findExpectedPorts(svc, t.AwaitedPorts))
+			t.AwaitedPorts = b.ports.FindAwaited(svc)
+			t.Expectation = cluster.ExpectPorts(b.ports.FindExpected(svc, t.AwaitedPorts))
 		}
-		t.SurvivesReadyTimeout = isCompose && mayBeMigrating(b.snap.StackOf(svc), svc)
+		t.SurvivesReadyTimeout = isCompose && readiness.MayBeMigrating(b.snap.StackOf(svc), svc)
 		t.TakesVIP = isCompose && b.takesVIP(svc, t)
 	}
 

@@ -1,8 +1,6 @@
 package service
 
 import (
-	"slices"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -83,16 +81,4 @@ func (b *planBuilder) stopForRestore() {
 			b.removeTask(t, reason)
 		}
 	}
-}
-
-// findPortsBeforeRestore returns the ports that clients have used before a restore removed the service's tasks. Without
-// them, a program behind a proxy would count as ready before it listens, and an unused published port would be awaited.
-func (b *planBuilder) findPortsBeforeRestore(svc *cluster.Service, published []uint16) []uint16 {
-	r := b.snap.StackOf(svc).ActiveRestore()
-	if r == nil || (svc.WantsEdge() && len(published) == 0) { // a route has its own check
-		return nil
-	}
-
-	isUnused := func(port uint16) bool { return len(published) > 0 && !slices.Contains(published, port) }
-	return slices.DeleteFunc(slices.Clone(r.ServedPorts[svc.ID]), isUnused)
 }

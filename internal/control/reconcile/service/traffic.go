@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/intent"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // steerTraffic answers what nodes report about the stop of a running task: it withholds new connections from a
@@ -50,7 +51,8 @@ func (b *planBuilder) canStillServe(t *cluster.Task) bool {
 // writes, as it is before a restore or a rollback.
 func (b *planBuilder) wantsStoppingTaskToServe() bool {
 	isReplaced := intent.Order(b.snap, b.stored).Effects().Tasks == intent.TasksRun && !b.isAsleep()
-	if !isReplaced || !b.stored.Gap.Covers(b.env.Now) || updateStateOf(b.stored) == swarm.UpdateStateRollbackStarted {
+	isRollingBack := status.HasUpdateState(&b.stored.Service, swarm.UpdateStateRollbackStarted)
+	if !isReplaced || !b.stored.Gap.Covers(b.env.Now) || isRollingBack {
 		return false
 	}
 

@@ -29,8 +29,8 @@ const (
 	SharedRoute        code = "shared-route"        // two services claim a route or a middleware
 	WiderAccess        code = "wider-access"        // a restriction of who reaches what gets wider
 	EscapedPolicy      code = "escaped-policy"      // a renamed stack leaves its policy behind
-	HarmsProtected     code = "harms-protected"     // another stack suffers the loss, and is protected
-	NewRules           code = "new-rules"           // the loss may come from an upgrade of Shoal
+	HarmsProtected     code = "harms-protected"     // another stack suffers the finding, and is protected
+	NewRules           code = "new-rules"           // the finding may come from an upgrade of Shoal
 	LaterWrites        code = "later-writes"        // a restore sets aside what was written since its point
 	UntestedData       code = "untested-data"       // a rollback starts code on data that it has never run with
 	OperatorInput      code = "operator-input"      // an operator's input would take effect with an admin's rights

@@ -11,7 +11,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// Guide ends the refusal of a loss.
+// Guide ends the refusal of a destructive change.
 const Guide = "Guide: shoal docs deploy-rules"
 
 // maxListed is how many findings one refusal states.

@@ -18,7 +18,8 @@ func MayStay(s *cluster.Service) bool {
 		MayUpgradeData(nil, s.ID, nil, &s.Spec)
 }
 
-// Obstacle is a reason why files may not go back. Its texts follow the name of one service, or the names of several.
+// Obstacle is a reason why a failed release's files may not be rolled back. Its texts follow the name of one service,
+// or the names of several.
 type Obstacle struct {
 	Singular, Plural string
 	// SeededVolume is set if the reason is a shared volume with the project's files, which is often only read.

@@ -27,7 +27,8 @@ const (
 	changedData         // or nobody can rule that out
 )
 
-// run is a task that may have started another program than the one to which its service would go back.
+// run is a task of the failed release: it may have started another program than the one that the rollback would bring
+// back.
 type run struct {
 	*cluster.Task
 	effect effect

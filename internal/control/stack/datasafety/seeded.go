@@ -65,7 +65,7 @@ func hasHadContainer(t *cluster.Task) bool {
 	return t.HasStarted() || t.Writes() != nil || t.Status.ContainerStatus != nil
 }
 
-// findImageFor returns the image that a template's tasks bring to the place of a delivery, or "".
+// findImageFor returns the image that a template's tasks copy to the volume and subpath of a delivery, or "".
 func findImageFor(t *swarm.TaskSpec, delivery cluster.FolderDelivery) string {
 	for _, d := range cluster.ListDeliveries(t) {
 		if d.Volume == delivery.Volume && d.Subpath == delivery.Subpath {
@@ -75,13 +75,13 @@ func findImageFor(t *swarm.TaskSpec, delivery cluster.FolderDelivery) string {
 	return ""
 }
 
-// AgreeOnVolume reports whether the tasks of two templates bring files to the same places in a volume, and the same
-// files to each.
+// AgreeOnVolume reports whether the tasks of two templates copy files to the same paths in a volume, and the same files
+// to each.
 func AgreeOnVolume(a, b *swarm.TaskSpec, volume string) bool {
 	return SharesDelivery(a, b, volume) && !slices.Contains(ListContestedVolumes(a, b), volume)
 }
 
-// SharesDelivery reports whether the tasks of two templates bring files to one place in a volume.
+// SharesDelivery reports whether the tasks of two templates copy files to the same path in a volume.
 func SharesDelivery(a, b *swarm.TaskSpec, volume string) bool {
 	return slices.ContainsFunc(cluster.ListDeliveries(a), func(d cluster.FolderDelivery) bool {
 		return d.Volume == volume && findImageFor(b, d) != ""

@@ -11,8 +11,9 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// This file has the second row. If nobody can have seen what a failed program has written, its volumes get their start
-// copies, which show them as the old task has left them. See docs/internals/design/rollbacks.md.
+// This file implements the second row of the package's table. If nobody can have seen what a failed program has
+// written, its volumes get their start copies, which show them as the old task has left them. See
+// docs/internals/design/rollbacks.md.
 
 // StartCopy is one service's copy of its volumes from just before its new program started.
 type StartCopy struct {
@@ -106,7 +107,7 @@ func IsReturningData(snap *store.Snapshot, stack *cluster.Stack, s *cluster.Serv
 	})
 }
 
-// startCopyOption is what is known so far about a service's return to its start copy.
+// startCopyOption says whether a service can return to its start copy, as far as the reports so far show.
 type startCopyOption struct {
 	isPossible bool
 	// changed has the volumes that need the copy.

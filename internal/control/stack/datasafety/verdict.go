@@ -1,5 +1,6 @@
-// Package datasafety decides whether a service may return from a failed release, given what the release has done to
-// its data. It is pure, and judges the reports of the nodes ([cluster.Writes]). The first row that fits applies:
+// Package datasafety decides whether a service may return from a failed release, given what the release has done to its
+// data. It is pure, and judges the reports of the nodes ([cluster.Writes]). The first row that fits applies. A start
+// copy is a checkpoint of a service's volumes, taken between the stop of its old task and the start of its new one.
 //
 //	The failed tasks                              Shoal
 //	changed nothing in their data                 takes the code back
@@ -8,8 +9,8 @@
 //	anything else, or Shoal does not know         leaves the service as it is
 //
 // Tasks with nothing but [cluster.NewSettings] are the exception to the last row: their code goes back too. The undo of
-// a rollout, a service's failure action, the heirs of renamed services and the plan of the next deploy all ask [Judge].
-// The advice after a failure rests on [Summarize]. See docs/internals/design/rollbacks.md.
+// a rollout, a service's failure action, the successors of renamed services and the plan of the next deploy all ask
+// [Judge]. The advice after a failure rests on [Summarize]. See docs/internals/design/rollbacks.md.
 package datasafety
 
 import (
@@ -23,7 +24,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 )
 
-// Case is one service's way back.
+// Case is the rollback of one service, for [Judge] to decide.
 type Case struct {
 	// Stack is the record of the service's stack, or nil.
 	Stack   *cluster.Stack
@@ -199,4 +200,11 @@ func addFiles(files []string, t *cluster.Task) []string {
 		}
 	}
 	return files
+}
+
+// MayNotReadData reports whether the code of an earlier spec may be unable to read what a service has written since.
+func MayNotReadData(snap *store.Snapshot, s *cluster.Service, earlier *swarm.ServiceSpec) bool {
+	revert := Case{Stack: snap.StackOf(s), Service: s, To: earlier}
+	hasOtherCode := s.SpecInForce() != nil && MayUpgradeData(revert.Stack, s.ID, earlier, s.SpecInForce())
+	return hasOtherCode && Judge(snap, revert).KeepsNewProgram
 }

@@ -59,7 +59,7 @@ func compareSecrets(old, s *service) (found []Change) {
 	return found
 }
 
-// ChangedSecret returns the loss of a service with data that gets another value for a secret.
+// ChangedSecret returns the finding for a service with data that gets another value for a secret.
 func ChangedSecret(service, name string) Change {
 	return Change{
 		Code:   check.ChangedSecret,
@@ -103,7 +103,7 @@ func comparePasswords(old, s *service, stored []cluster.Variable) (found []Chang
 	return found
 }
 
-// Lockout returns the loss of a password that data may need, because a new one is generated in its place.
+// Lockout returns the finding for a newly generated password that replaces one which existing data may need.
 func Lockout(l passwords.Lockout) Change {
 	code := check.PossibleLockout
 	if l.IsCertain {

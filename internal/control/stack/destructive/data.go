@@ -139,7 +139,7 @@ func (s *service) writes(l location) bool {
 // is stopped does not count, because a neighbor may have taken its data over. [CompareStart] checks its own start.
 func (v *Inventory) hasWriterFor(name string, l location) bool {
 	return slices.ContainsFunc(v.services, func(s *service) bool {
-		return s.writes(l) && (s.name == name || !s.isStopped())
+		return s.writes(l) && (s.name == name || !cluster.IsStopped(s.spec))
 	})
 }
 
@@ -174,8 +174,8 @@ func findLeftoverWriter(s *service, target string, after *Inventory) []Change {
 	l := s.data[target].location
 	for _, left := range after.services {
 		// Such as a tool with volumes_from, which `compose run` deploys without replicas.
-		isIdleTool := s.isStopped() && !mayRunSameProgram(s.spec, left.spec)
-		if left.isLeftover && !left.isStopped() && !isIdleTool && left.writesAt(target, l) {
+		isIdleTool := cluster.IsStopped(s.spec) && !mayRunSameProgram(s.spec, left.spec)
+		if left.isLeftover && !cluster.IsStopped(left.spec) && !isIdleTool && left.writesAt(target, l) {
 			return []Change{{
 				Code: check.LeftoverWriter,
 				Text: fmt.Sprintf("the new service %s would write to %s beside %s, which is not part of this deploy",
@@ -191,7 +191,7 @@ func findLeftoverWriter(s *service, target string, after *Inventory) []Change {
 func findNeighborWriters(s *service, target string, neighbors ...*service) (found []Change) {
 	l := s.data[target].location
 	for _, n := range neighbors {
-		isOutOfTheWay := n.isStopped() && !n.isProtected
+		isOutOfTheWay := cluster.IsStopped(n.spec) && !n.isProtected
 		if !n.writesAt(target, l) || isOutOfTheWay || cluster.AllowsOverlap(n.spec) {
 			continue
 		}
@@ -219,7 +219,7 @@ func findNeighborWriters(s *service, target string, neighbors ...*service) (foun
 
 // CompareStart finds the data that a stopped service, when it starts with spec, would write to beside a running copy of
 // its program. hasTakenOver means that the copy was created after the stop. Otherwise the two have shared the data
-// before, which the code of the loss says.
+// before, which the code of the finding says.
 func CompareStart(stopped, spec *swarm.ServiceSpec, n Neighbor, hasTakenOver bool) (found []Change) {
 	if cluster.IsStopped(n.Spec) || !mayRunSameProgram(spec, n.Spec) {
 		return nil

@@ -1,11 +1,10 @@
-// Package destructive finds what a change takes away from a stack. It is pure.
+// Package destructive finds the destructive changes in a deploy or an update: those that take something away from a
+// stack, such as a volume with its data, a route or a database's password. It is pure.
 //
-// [Derive] says what a stack has: its data, routes, inputs, secrets and origin. [Compare] lists what one
-// such result has and the next one lacks. Each loss has a code, which package check judges.
+// [Derive] says what a stack has: its data, routes, inputs, secrets and origin. [Compare] lists what one such result
+// has and the next one lacks. Each [Change] has a code, which package check judges.
 //
-// Package stack applies them to deploys and rollbacks, package control to requests for a single service or secret,
-// and automatic rollbacks to the restrictions that they must keep ([KeepRestrictions]).
-// See docs/internals/design/safety-checks.md.
+// Package stack checks deploys and rollbacks with it, and package control the requests for a single service or secret.
 package destructive
 
 import (
@@ -85,7 +84,7 @@ type service struct {
 	routes  []exposure.Route
 }
 
-// Change is something that a change takes away.
+// Change is one destructive change, with the advice on how to avoid it.
 type Change struct {
 	Code shoalapi.FindingCode
 	// Kind is the value of --allow that passes it, or "" if none does.
@@ -96,7 +95,7 @@ type Change struct {
 	Target string
 }
 
-// Judge returns the losses as findings, with their severities for a caller.
+// Judge returns the destructive changes as findings, with their severities for a caller.
 func Judge(caller check.Caller, found []Change) (judged []shoalapi.PlanFinding) {
 	for _, l := range found {
 		remedy := shoalapi.Remedy{Text: l.Advice, Allow: l.Kind, Action: l.Action}
@@ -108,7 +107,7 @@ func Judge(caller check.Caller, found []Change) (judged []shoalapi.PlanFinding) 
 	return judged
 }
 
-// chooseCode returns the code of a loss that another stack suffers.
+// chooseCode returns the code of a change that harms another stack.
 func chooseCode(usual shoalapi.FindingCode, isProtected bool) shoalapi.FindingCode {
 	if isProtected {
 		return check.HarmsProtected
@@ -203,11 +202,6 @@ func findSuccessors(old *service, before, after *Inventory) []*service {
 	return slices.DeleteFunc(slices.Clone(after.services), func(s *service) bool {
 		return before.find(s.name) != nil || !mayRunSameProgram(old.spec, s.spec)
 	})
-}
-
-func (s *service) isStopped() bool {
-	r := s.spec.Mode.Replicated
-	return r != nil && r.Replicas != nil && *r.Replicas == 0
 }
 
 // shortName returns the service's name in its Compose file.

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/lib/strlist"
 )
 
 // stackOf builds the stack s from services between semicolons. Each is a name, which ends in ? for a leftover, and
@@ -228,9 +229,9 @@ func TestLossesAreExactlyWhatIsTakenAway(t *testing.T) {
 			}
 		}
 
-		got := sortedSet(strings.Fields(summarize(stackOf(before), stackOf(after))))
-		if !slices.Equal(got, sortedSet(want)) {
-			t.Fatalf("got the losses %q, want %q", got, sortedSet(want))
+		got := strlist.AddSorted(strings.Fields(summarize(stackOf(before), stackOf(after))))
+		if !slices.Equal(got, strlist.AddSorted(want)) {
+			t.Fatalf("got the losses %q, want %q", got, strlist.AddSorted(want))
 		}
 		if got := summarize(stackOf(after), stackOf(after+strings.ReplaceAll(after, "s_", "p_"))); got != "" {
 			t.Fatalf("an unchanged stack beside its copy: got the losses %q, want none", got)

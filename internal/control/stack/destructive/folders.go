@@ -8,6 +8,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -48,7 +49,8 @@ func findAbandonedFolders(before, after *Inventory) (found []Change) {
 			code = check.ReplacedVolume
 		}
 
-		stays, next := text.ListSome(sortedSet(left), maxNames), text.ListSome(sortedSet(gets), maxNames)
+		stays, next := text.ListSome(strlist.AddSorted(left), maxNames), text.ListSome(strlist.AddSorted(gets),
+			maxNames)
 		found = append(found, Change{
 			Code:   code,
 			Kind:   shoalapi.AllowNewPaths,

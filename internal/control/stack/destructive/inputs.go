@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -27,8 +28,8 @@ func compareOrigins(before, after *cluster.Inputs) []Change {
 	}}
 }
 
-// OmittedFiles returns the loss of a deploy that leaves out these Compose files of the last deploy, if there are any.
-// Typically the user has forgotten -f, and is about to deploy the file for development.
+// OmittedFiles returns the finding for a deploy that leaves out these Compose files of the last deploy, if there are
+// any. Typically the user has forgotten -f, and is about to deploy the file for development.
 func OmittedFiles(paths []string) []Change {
 	return appendForNames(nil, paths, Change{
 		Code:   check.OtherFiles,
@@ -38,8 +39,8 @@ func OmittedFiles(paths []string) []Change {
 	})
 }
 
-// AddedFiles returns the loss of a deploy whose search has found these override files, which the last deploy left out
-// by naming its files. They typically hold the settings for development.
+// AddedFiles returns the finding for a deploy whose search has found these override files, which the last deploy left
+// out by naming its files. They typically hold the settings for development.
 func AddedFiles(paths []string) []Change {
 	return appendForNames(nil, paths, Change{
 		Code:   check.OtherFiles,
@@ -49,7 +50,7 @@ func AddedFiles(paths []string) []Change {
 	})
 }
 
-// MissingFiles returns the loss of a deploy whose clone lacks these deployed files because Git ignores them.
+// MissingFiles returns the finding for a deploy whose clone lacks these deployed files because Git ignores them.
 func MissingFiles(paths []string) []Change {
 	return appendForNames(nil, paths, Change{
 		Code:   check.MissingFiles,
@@ -99,7 +100,7 @@ func findLocalAdditions(before, after *Inventory) (found []Change) {
 			continue
 		}
 
-		added := slices.DeleteFunc(sortedSet(has[file]), func(name string) bool {
+		added := slices.DeleteFunc(strlist.AddSorted(has[file]), func(name string) bool {
 			_, isStored := stored.Find(cluster.VariableID{File: file, Name: name})
 			return isStored || slices.Contains(had[file], name)
 		})
@@ -134,7 +135,7 @@ func listLocalNames(inputs *cluster.Inputs) map[string][]string {
 	return names
 }
 
-// appendForNames appends the loss with the names at the end of its text, if there are any.
+// appendForNames appends the finding with the names at the end of its text, if there are any.
 func appendForNames(found []Change, names []string, change Change) []Change {
 	if len(names) == 0 {
 		return found
@@ -273,8 +274,8 @@ func compareServiceEnvFiles(before, after *Inventory) (found []Change) {
 	return found
 }
 
-// findEmptiedValues finds the environment variables that become empty. It needs no inputs, so it also covers older
-// clients and stacks, and a CI system that turns a missing secret into an empty string.
+// findEmptiedValues finds the environment variables that become empty. It compares only the specs, so it also covers
+// stacks without recorded inputs, and a CI system that turns a missing secret into an empty string.
 func findEmptiedValues(before, after *Inventory) (found []Change) {
 	for _, old := range before.services {
 		s := after.find(old.name)

@@ -13,8 +13,8 @@ func getsNewRules(old, s *service) bool {
 	return s != nil && cluster.HasEarlierRules(old.spec.Labels) && !cluster.HasEarlierRules(s.spec.Labels)
 }
 
-// markNewRules gives the code [check.NewRules] to the losses of a service that [getsNewRules]. Its user may have
-// changed nothing, and so would not look for another volume or password.
+// markNewRules gives the code [check.NewRules] to the destructive changes of a service that [getsNewRules]. Its user
+// may have changed nothing, and so would not look for another volume or password.
 func markNewRules(old, s *service, found ...Change) []Change {
 	if !getsNewRules(old, s) {
 		return found

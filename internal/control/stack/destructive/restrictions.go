@@ -10,12 +10,14 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/exposure"
+	"shoal.dev/shoal/internal/lib/strlist"
 )
 
-// Locks refuse the loss of a check. This file has the changes that only admit more.
+// Package exposure refuses the removal of an access check. This file reports the changes that keep a check, but admit
+// more clients.
 
-// DescribeWidenings returns a loss for each check that admits more than before. describe says what the user may learn
-// of a service, and whether it belongs to another stack that is protected.
+// DescribeWidenings returns a finding for each check that admits more than before. describe says what the user may
+// learn of a service, and whether it belongs to another stack that is protected.
 func DescribeWidenings(
 	widenings []exposure.Widening,
 	describe func(service string) (isHidden, isProtectedNeighbor bool),
@@ -45,7 +47,7 @@ func DescribeWidenings(
 	}
 
 	for _, change := range order {
-		found = appendForNames(found, sortedSet(addresses[change]), change)
+		found = appendForNames(found, strlist.AddSorted(addresses[change]), change)
 	}
 	return found
 }
@@ -62,7 +64,7 @@ func findUnhidden(before, after *Inventory) (found []Change) {
 		for _, r := range s.routes {
 			addresses = append(addresses, r.Address)
 		}
-		found = appendForNames(found, sortedSet(addresses), Change{
+		found = appendForNames(found, strlist.AddSorted(addresses), Change{
 			Code:   check.WiderAccess,
 			Kind:   shoalapi.AllowRestrictions,
 			Text:   "without the label shoal.edge=false, the edge's visitors could reach ",
@@ -72,8 +74,8 @@ func findUnhidden(before, after *Inventory) (found []Change) {
 	return found
 }
 
-// FindReopened returns a loss for the ports and routes of deployed that the live specs lack, and the next ones have.
-// deployed holds the revision's specs of the services that were restricted by hand.
+// FindReopened returns a finding for the ports and routes of deployed that the live specs lack, and the next ones have.
+// deployed holds the revision's specs of the services that were restricted manually.
 func FindReopened(deployed, live, next map[string]swarm.ServiceSpec) []Change {
 	if len(deployed) == 0 {
 		return nil

@@ -7,6 +7,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/exposure"
+	"shoal.dev/shoal/internal/lib/strlist"
 )
 
 // Routes are compared by address, so their names and the labels' syntax can change.
@@ -38,7 +39,7 @@ func compareRoutes(before, after *Inventory) (found []Change) {
 			}
 		}
 
-		found = appendForNames(found, sortedSet(lost), Change{
+		found = appendForNames(found, strlist.AddSorted(lost), Change{
 			Code:   check.LostRoute,
 			Kind:   shoalapi.AllowRoutes,
 			Text:   s.name + " would no longer serve ",
@@ -89,7 +90,5 @@ func listCommonAddresses(routes []exposure.Route, other *service) (common []stri
 			common = append(common, r.Address)
 		}
 	}
-	return sortedSet(common)
+	return strlist.AddSorted(common)
 }
-
-func sortedSet(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }

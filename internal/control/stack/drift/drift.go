@@ -1,18 +1,18 @@
-// Package drift finds the changes that people have made to a stack's services without a deploy, and decides which of
-// them a command keeps. It is pure.
+// Package drift finds a stack's drift: the manual changes that were made to its services without a deploy, as with
+// `service update`. It decides which of them a command keeps. It is pure.
 //
-// A change by hand is a field in which a live spec differs from the live revision's spec. These do not count:
+// A manual change is a field in which a live spec differs from the live revision's spec. These do not count:
 //
 //   - a restart, and the version of a secret or config, which a rotation changes;
 //   - the replica count of an autoscaled service, unless it is 0;
 //   - what a policy fills in, and the order and defaults with which clients send a spec back;
 //   - a value that a later revision has left behind, because it has failed or is still rolling out.
 //
-// An automatic image update makes a revision, and so is no change by hand either.
+// An automatic image update makes a revision, and so is no manual change either.
 //
 // [Find] lists the changes, and [Apply] keeps some of them by the table in rules.go. A revision records the specs
-// without what was kept, so a change by hand stays one until a command undoes it.
-// See docs/internals/design/safety-checks.md.
+// without what was kept, so a manual change stays one until a command undoes it. See
+// docs/internals/design/safety-checks.md.
 package drift
 
 import (
@@ -29,7 +29,7 @@ import (
 
 // Service is what a stack knows of one service. All specs must name a network in the same way.
 type Service struct {
-	// Deployed is the live revision's spec, or nil if the service was added by hand.
+	// Deployed is the live revision's spec, or nil if the service was added manually.
 	Deployed *swarm.ServiceSpec
 	// Leftovers has the specs that later revisions may have given the service.
 	Leftovers []swarm.ServiceSpec
@@ -44,7 +44,7 @@ type Service struct {
 	Live *swarm.ServiceSpec
 }
 
-// Change is one change by hand.
+// Change is one manual change.
 type Change struct {
 	Kind shoalapi.DriftKind
 	// Setting is the Compose key, and Name that of a variable or label. Neither has a value.
@@ -66,7 +66,7 @@ func (c Change) SpecField() string {
 	return ""
 }
 
-// Find returns the changes by hand of a service, in a stable order.
+// Find returns the manual changes of a service, in a stable order.
 func Find(s Service) []Change {
 	switch {
 	case s.Deployed == nil:
@@ -85,7 +85,8 @@ func Find(s Service) []Change {
 	})
 }
 
-// isUntouched spares the usual service the comparison by fields.
+// isUntouched reports whether the live spec equals the deployed one. That is the usual case, and is cheaper than a
+// comparison by fields.
 func (s Service) isUntouched() bool {
 	live := *s.Live
 	live.TaskTemplate.ForceUpdate = s.Deployed.TaskTemplate.ForceUpdate

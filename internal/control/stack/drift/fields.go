@@ -90,8 +90,8 @@ func (f field) describe() (setting, name string) {
 	return setting, name
 }
 
-// node is a part of a spec. It compares with the defaults filled in, and is copied as it was written, because another
-// form of the same template can replace tasks.
+// node is a part of a spec. Nodes are compared with their defaults filled in. But they are copied as they were written,
+// because another form of the same template can replace tasks.
 type node struct {
 	written any
 	// text is the comparable form of a field, or "" if that is unset. A node that is no field has parts instead.
@@ -228,7 +228,8 @@ func (t tree) take(source tree, isChosen func(field) bool) swarm.ServiceSpec {
 	return spec
 }
 
-// combine returns the JSON value at f. taken and left are the fields that differ, by whether source has its way.
+// combine returns the JSON value at f. taken and left are the fields that differ, depending on whether the value comes
+// from source or from own.
 func combine(f field, own, source *node, taken, left []field) any {
 	own, source = cmp.Or(own, &node{}), cmp.Or(source, &node{})
 	isHere := func(inner field) bool { return inner.isWithin(f) }

@@ -12,7 +12,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/exposure"
+	"shoal.dev/shoal/internal/lib/strlist"
 )
 
 // partsByName has the values of [cluster.SavedRestriction.Part]. They are stored, so they must not change.
@@ -22,7 +23,8 @@ var partsByName = map[string]cluster.ExposurePart{
 	"egress": cluster.PartEgress,
 }
 
-// SavedRestriction is a restriction by hand that has outlasted its service.
+// SavedRestriction is a limit on ports, routes or egress that was set with `service update`. It survives the service's
+// removal, so that the next deploy does not open the port again.
 type SavedRestriction cluster.SavedRestriction
 
 // ListRestrictionsToSave returns the restrictions that must outlast a service's removal. changes is the result of
@@ -77,13 +79,13 @@ func (k SavedRestriction) with(settings cluster.ExposureSettings, spec *swarm.Se
 // SharesAddress reports whether a spec has one of the published ports or routes that the restriction is about.
 func (k SavedRestriction) SharesAddress(spec *swarm.ServiceSpec) bool {
 	own := slices.Concat(listAddresses(k.Deployed), listAddresses(k.Manual))
-	return slices.ContainsFunc(listAddresses(readSettings(spec, k.parts())), isAmong(own))
+	return slices.ContainsFunc(listAddresses(readSettings(spec, k.parts())), strlist.Among(own))
 }
 
 // IsLiftedBy reports whether a spec opens something that the restriction has closed.
 func (k SavedRestriction) IsLiftedBy(spec *swarm.ServiceSpec) bool {
-	closed := slices.DeleteFunc(listAddresses(k.Deployed), isAmong(listAddresses(k.Manual)))
-	if slices.ContainsFunc(listAddresses(readSettings(spec, k.parts())), isAmong(closed)) {
+	closed := slices.DeleteFunc(listAddresses(k.Deployed), strlist.Among(listAddresses(k.Manual)))
+	if slices.ContainsFunc(listAddresses(readSettings(spec, k.parts())), strlist.Among(closed)) {
 		return true
 	}
 
@@ -97,18 +99,18 @@ func (k SavedRestriction) IsLiftedBy(spec *swarm.ServiceSpec) bool {
 			return true
 		}
 	}
-	return destructive.FindWidened(k.with(k.Manual, spec), withoutPolicy(spec)).Has(k.parts())
+	return exposure.FindWidened(k.with(k.Manual, spec), withoutPolicy(spec)).Has(k.parts())
 }
 
-// Reapply returns a spec with the restriction, and reports whether it can simply be made again. It cannot if the files
-// have changed that part since, or if the change by hand has also opened something: either needs a person's decision.
+// Reapply returns a spec with the restriction, and reports whether that is safe without asking. It is not if the
+// Compose file has changed the same part since, or if the manual change has also opened something.
 func (k SavedRestriction) Reapply(spec *swarm.ServiceSpec) (*swarm.ServiceSpec, bool) {
 	digest := func(settings cluster.ExposureSettings) string { return cluster.ExposureOf(asSpec(settings)).Digest() }
 	isAsDeployed := digest(readSettings(spec, k.parts())) == digest(k.Deployed)
 
 	restricted := k.with(k.Manual, spec)
-	added := slices.DeleteFunc(listAddresses(k.Manual), isAmong(listAddresses(k.Deployed)))
-	opens := len(added) > 0 || destructive.FindWidened(withoutPolicy(spec), restricted).Has(k.parts())
+	added := slices.DeleteFunc(listAddresses(k.Manual), strlist.Among(listAddresses(k.Deployed)))
+	opens := len(added) > 0 || exposure.FindWidened(withoutPolicy(spec), restricted).Has(k.parts())
 	return restricted, isAsDeployed && !opens
 }
 
@@ -153,8 +155,4 @@ func listAddresses(settings cluster.ExposureSettings) (all []string) {
 		}
 	}
 	return all
-}
-
-func isAmong(all []string) func(string) bool {
-	return func(s string) bool { return slices.Contains(all, s) }
 }

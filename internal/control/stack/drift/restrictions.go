@@ -11,7 +11,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute/labels"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/stack/destructive"
 	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
@@ -41,7 +40,7 @@ func partOf(f field) cluster.ExposurePart {
 
 // findNarrowed returns the parts in which live has closed something that deployed has open, with their related parts.
 func findNarrowed(deployed, live *swarm.ServiceSpec) cluster.ExposurePart {
-	parts := destructive.FindWidened(live, deployed)
+	parts := exposure.FindWidened(live, deployed)
 	if len(listClosedPorts(deployed, live)) > 0 {
 		parts |= cluster.PartPorts
 	}
@@ -103,7 +102,7 @@ func rankSwitch(value string) int {
 	return -1
 }
 
-// keepRestrictions changes next so that it opens nothing that was closed by hand, and returns the names of what it has
+// keepRestrictions changes next so that it opens nothing that was closed manually, and returns the names of what it has
 // carried over.
 func (c comparison) keepRestrictions(next *swarm.ServiceSpec, r rule) (kept []string) {
 	var drifted cluster.ExposurePart
@@ -128,7 +127,7 @@ func (c comparison) keepRestrictions(next *swarm.ServiceSpec, r rule) (kept []st
 	// Package destructive compares whole specs, so it gets one that differs from next only in the narrowed parts.
 	before := newTree(next)
 	current := before.take(c.live, func(f field) bool { return narrowed.Has(partOf(f)) })
-	kept = destructive.KeepRestrictions(next, &current)
+	kept = exposure.KeepRestrictions(next, &current)
 
 	open := cluster.CloneSpec(&current)
 	if drifted.Has(cluster.PartPorts) || keepsRemovals {
@@ -142,7 +141,7 @@ func (c comparison) keepRestrictions(next *swarm.ServiceSpec, r rule) (kept []st
 			open.Labels[key] = c.deployedSpec.Labels[key]
 		}
 	}
-	kept = append(kept, destructive.KeepClosed(next, open, &current)...)
+	kept = append(kept, exposure.KeepClosed(next, open, &current)...)
 
 	if len(before.diff(newTree(next))) == 0 {
 		return nil
@@ -152,7 +151,7 @@ func (c comparison) keepRestrictions(next *swarm.ServiceSpec, r rule) (kept []st
 
 func countRoutes(spec *swarm.ServiceSpec) int { return len(exposure.ListRoutes(*spec)) }
 
-// reopenPorts adds the ports to a spec that were closed by hand, also under the numbers that next gives them.
+// reopenPorts adds the ports to a spec that were closed manually, also under the numbers that next gives them.
 func (c comparison) reopenPorts(spec, next *swarm.ServiceSpec) {
 	for _, closed := range listClosedPorts(c.deployedSpec, c.liveSpec) {
 		spec.EndpointSpec = cmp.Or(spec.EndpointSpec, &swarm.EndpointSpec{})

@@ -7,24 +7,25 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control/stack/destructive"
+	"shoal.dev/shoal/internal/control/stack/exposure"
 	"shoal.dev/shoal/internal/control/transition"
 )
 
-// rule is what a command does with one kind of change by hand.
+// rule is what a command does with one kind of manual change.
 type rule int
 
 const (
 	undo rule = iota
 	keep
-	// keepUnlessSet gives way if the command's spec and the live revision's differ in that very field.
+	// keepUnlessSet keeps the manual change, unless the command itself changes the same field.
 	keepUnlessSet
-	// keepUnlessAllStopped starts a stack that was stopped as a whole, which is how people prepare a restore.
+	// keepUnlessAllStopped keeps a service stopped, unless the whole stack is. Users stop a stack before a restore, and
+	// expect it to run afterwards.
 	keepUnlessAllStopped
 
-	// The rules for restrictions give way to [Request.MayWiden].
+	// The next three rules are for restrictions, and do not apply with [Request.MayWiden].
 
-	// keepNarrowed keeps what was narrowed by hand. Losing a later revision's restriction is left to package
+	// keepNarrowed keeps what was narrowed manually. Losing a later revision's restriction is left to package
 	// destructive.
 	keepNarrowed
 	// keepUnlessNarrower is keepUnlessSet, but widens nothing that is narrower than in the live revision.
@@ -36,7 +37,7 @@ const (
 // commandRules is a row of the table.
 type commandRules struct{ stop, replicas, restriction, setting rule }
 
-// rulesByCause says which changes by hand a revision keeps. A deploy has no row, because its files win. Neither has an
+// rulesByCause says which manual changes a revision keeps. A deploy has no row, because its files win. Neither has an
 // image update, which makes its specs from the live ones, nor an automatic rollback, which returns to the specs that
 // were in force.
 var rulesByCause = map[transition.Cause]commandRules{
@@ -64,7 +65,7 @@ func Merges(cause transition.Cause) bool {
 	return hasRow
 }
 
-// KeepsExistence reports whether a service that was added or removed by hand stays so.
+// KeepsExistence reports whether a service that was added or removed manually stays so.
 func KeepsExistence(cause transition.Cause) bool {
 	return cause == transition.VariableChange || cause == transition.ImageUpdate
 }
@@ -80,7 +81,7 @@ type Request struct {
 	MustNotRun bool
 }
 
-// Apply returns next, the spec that a command has for a service, with the changes by hand that the command keeps.
+// Apply returns next, the spec that a command has for a service, with the manual changes that the command keeps.
 // restrictions names those that it has had to carry over, such as "egress list". The result may lack the settings of a
 // policy.
 func Apply(r Request, s Service, next swarm.ServiceSpec) (_ swarm.ServiceSpec, restrictions []string) {
@@ -100,7 +101,7 @@ func Apply(r Request, s Service, next swarm.ServiceSpec) (_ swarm.ServiceSpec, r
 
 	if rules.restriction == keepAllLater && !r.MayWiden {
 		merged = *cluster.CloneSpec(withoutPolicy(&merged))
-		restrictions = append(restrictions, destructive.KeepRestrictions(&merged, withoutPolicy(s.Live))...)
+		restrictions = append(restrictions, exposure.KeepRestrictions(&merged, withoutPolicy(s.Live))...)
 	}
 	return merged, restrictions
 }
@@ -127,7 +128,8 @@ func (c comparison) merge(r Request, s Service, spec *swarm.ServiceSpec) swarm.S
 		kept[modeField] = false
 	}
 
-	// The old program may not read what the new one has written, and a variable is no reason to try.
+	// The code of a failed revision stays, because the old program may be unable to read its data. Changing a variable
+	// must not bring the old program back.
 	var keptPrograms []string
 	if s.KeptNewCode && r.Cause == transition.VariableChange {
 		keptPrograms = cluster.ListChangedPrograms(&s.Deployed.TaskTemplate, &s.Live.TaskTemplate)

@@ -9,10 +9,11 @@ import (
 	"shoal.dev/shoal/internal/edge/routes"
 )
 
-// Change is a request, or a whole deploy.
+// Change is what [Judge] checks: a request for one service, or a whole deploy.
 type Change struct {
 	Before, After *store.Snapshot
-	// Services names those whose exposure it changes. IsOfEdge means that it may change every route.
+	// Services names the services whose ports, routes or egress list change. IsOfEdge means that it may change every
+	// route.
 	Services []string
 	IsOfEdge bool
 	// Holder is the ID of the [cluster.Locks] of the stack or service that it is about, or [cluster.AnyLockHolder].
@@ -21,15 +22,15 @@ type Change struct {
 	Unlocked []cluster.Unlock
 	// MayReturn reports whether a missing service is expected back, as while Docker's client creates a stack.
 	MayReturn func(service string) bool
-	// IsRemoval means that it only removes something, which no lock refuses. If it GoesBack, a lock refuses only what
-	// the edge cannot block.
+	// IsRemoval means that the change only removes something, which a lock never refuses. GoesBack means that it is a
+	// rollback, which a lock refuses only if the edge cannot block the bypass instead.
 	IsRemoval, GoesBack bool
-	// IsFromFiles means that it has all that the holder is meant to serve, so none of its own locks may be left
-	// blocking.
+	// IsFromFiles means that the change is a deploy of the holder's whole Compose files. It is refused if one of the
+	// holder's own locks would go on answering with 503.
 	IsFromFiles bool
 }
 
-// Cause is why an [Opening] needs a person's word.
+// Cause is why a user must unlock an [Opening].
 type Cause int
 
 // The values of [Cause].
@@ -50,7 +51,7 @@ const (
 	Passed           // it was like that earlier, or a removal leaves it so
 )
 
-// Opening is an address that a change would serve past a lock.
+// Opening is a locked address that a change would serve without its check.
 type Opening struct {
 	// Address is the one to unlock, and Service would serve it.
 	Address, Service string
@@ -67,10 +68,10 @@ type Opening struct {
 // Verdict is the result of [Judge].
 type Verdict struct {
 	Openings []Opening
-	// Widenings lists what the change takes from checks that no lock is about.
+	// Widenings lists the checks that stay but admit more clients, such as a longer allowlist. Locks do not cover that.
 	Widenings []Widening
 	// NewlyOpen lists the new addresses without any check, and Unlimited the new services without an egress list. Each
-	// is empty unless a lock of that sort is in the change's scope.
+	// is empty unless the holder has a lock of that sort, which shows that its user cares about access.
 	NewlyOpen, Unlimited []string
 	// Used lists the unlocked addresses that have opened something.
 	Used []string
@@ -99,7 +100,8 @@ func Judge(c Change) Verdict {
 	j := newJudgement(c, s)
 	j.judgeLocks()
 
-	// Enabling the edge makes locks of what another proxy has served, with all their exceptions.
+	// A change that enables the edge is exempt: the routes that another proxy has served become locks, and their
+	// present bypasses become exceptions.
 	for _, lock := range j.liveAfter {
 		if lock.Rule != "" && j.before.hasEdge && j.had.byKey[lock.key()] == nil {
 			j.judgeNewLock(lock)
@@ -111,7 +113,8 @@ func Judge(c Change) Verdict {
 	})
 	j.findNewlyOpen()
 
-	// An unlock that has waited since before a check is not about that check.
+	// A new check cancels a pending unlock of its address. Otherwise an old `shoal unlock` would let the next deploy
+	// remove the new check unnoticed.
 	ended := slices.Clone(j.Used)
 	for _, lock := range j.liveAfter {
 		if known := j.had.byKey[lock.key()]; known == nil || !known.isLive {
@@ -127,7 +130,7 @@ func newJudgement(c Change, s scope) *judgement {
 	j := &judgement{Change: c, before: newView(c.Before, s), after: newView(c.After, s)}
 	stored := listStoredLocks(c.Before, s, c.Holder)
 
-	// A lock for many hosts has its exceptions among all routes.
+	// A lock on a wildcard can be bypassed on any host name, so the scope must have all routes.
 	isForMany := func(l lockWithHolder) bool { return l.Rule != "" && isPattern(l.Host) }
 	if !s.hasAllHosts && len(s.hosts) > 0 &&
 		(j.before.hasCheckForManyHosts() || j.after.hasCheckForManyHosts() || slices.ContainsFunc(stored, isForMany)) {
@@ -171,7 +174,7 @@ func (j *judgement) judgeLock(lock *knownLock, now lockWithHolder, isLive bool) 
 		return
 	}
 
-	// A service that is open beside its port, or in the place of its route, may get further host names.
+	// If the service may be reached at another address already, a further host name opens nothing new.
 	isOpenAnyway := (lock.Rule == "" || !isLive) &&
 		slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool { return e.IsBeside })
 
@@ -190,13 +193,14 @@ func (j *judgement) judgeLock(lock *knownLock, now lockWithHolder, isLive bool) 
 
 		switch {
 		case j.isUnlocked(w.address, o.NeedsAdmin):
-			// A port that gets another bind address is locked to that one, and an exception would open it to all.
+			// A port that only gets another bind address needs no exception, which would allow every address. Its new
+			// address becomes its lock.
 			if !isLive || lock.Rule != "" || w.IsBeside {
 				lock.except(w)
 			}
 			j.add(o, Unlocked)
 		case slices.ContainsFunc(lock.blocked, w.isWithin) && !(j.IsFromFiles && lock.holder == j.Holder):
-			if j.changes(w.Service) { // it is not this change's doing, but its user should know
+			if j.changes(w.Service) { // it was blocked before, but the user should know
 				j.add(o, Blocked)
 			}
 		case w.canBeBlocked() && (j.IsRemoval || j.GoesBack || j.waitsForCheck(known, w)):
@@ -223,8 +227,9 @@ func (j *judgement) judgeLock(lock *knownLock, now lockWithHolder, isLive bool) 
 
 func (j *judgement) changes(service string) bool { return slices.Contains(j.Services, service) }
 
-// waitsForCheck reports whether a wider route only gets a lock's requests until a service with such a check is back.
-// That need not be the lock's own, if the lock is that of the wider route with its open paths.
+// waitsForCheck reports whether a bypass exists only because the service with the check is missing, and is expected
+// back. For example, the route for / gets the requests for /admin until Docker's client has created the admin service.
+// The missing service's lock may be another one, if the given lock is that of the wider route with its open paths.
 func (j *judgement) waitsForCheck(lock cluster.Lock, w bypass) bool {
 	return slices.ContainsFunc(j.had.locks, func(other *knownLock) bool {
 		isThere := other.Class == lock.Class && other.Host == lock.Host && other.Rule != "" &&
@@ -235,7 +240,7 @@ func (j *judgement) waitsForCheck(lock cluster.Lock, w bypass) bool {
 	})
 }
 
-// judgeNewLock finds what leaves a new check without effect. Its other ways are its exceptions.
+// judgeNewLock finds the bypasses that leave a new check without any effect. Its other bypasses become exceptions.
 func (j *judgement) judgeNewLock(lock lockWithHolder) {
 	// If nothing serves the address yet, it is locked at once. A deploy may give a wider route to another service
 	// first.

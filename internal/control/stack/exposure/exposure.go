@@ -1,8 +1,12 @@
-// Package exposure says who gets in at a service's routes and ports, and keeps closed what is locked. It is pure.
+// Package exposure decides who can reach a service's routes and published ports, and keeps a change from opening them
+// by accident. It is pure.
 //
-// A live check is a lock. [Judge] finds what a change would open, and returns the locks that must be stored because the
-// services may no longer show them. The edge's table blocks what passes all the same. [CompareSpecs] and
-// [KeepLockedPorts] give a way back the checks that it needs. See docs/internals/design/safety-checks.md.
+// A check is anything that restricts access: a login, an IP allowlist, a bind address or an egress list. Once an
+// address has had a check, it is locked: a change that would serve the address without that kind of check is refused
+// until a user unlocks it. A bypass is a route or port that reaches a locked address, or the container port behind it,
+// without the check. For example, publishing port 8080 bypasses the login on the route to /admin. [Judge] finds the
+// bypasses of a change, and returns the locks to store, which must outlast a removed service. [CompareSpecs],
+// [KeepRestrictions] and [KeepLockedPorts] keep a rollback from removing a check.
 package exposure
 
 import (

@@ -112,8 +112,8 @@ func ListEndpoints(snap *store.Snapshot) (all []shoalapi.PublicEndpoint) {
 	return all
 }
 
-// listSites returns each address and open path with the route that gets its requests. One that the route gets only over
-// HTTP is marked as in the label shoal.http.
+// listSites returns each address and open path with the route that gets its requests. An address that is served only
+// over HTTP begins with http://, as in the label shoal.http.
 func (v *view) listSites(blocking routes.Table) (sites []Route) {
 	named := v.listRoutes()
 	for _, r := range named {
@@ -158,8 +158,8 @@ func (v *view) listSites(blocking routes.Table) (sites []Route) {
 	return sites
 }
 
-// isLocked reports whether one of the routes that locks have added stands before a site's own. A lock may
-// have an exception for one scheme.
+// isLocked reports whether a route that answers with 503 for a lock takes precedence over a site's own route. A lock
+// may have an exception for one scheme.
 func isLocked(blocking routes.Table, site Route, isOverHTTP bool) bool {
 	return slices.ContainsFunc(blocking, func(e *routes.Entry) bool {
 		rule, err := httproute.ParseRule(e.Route.Rule)

@@ -14,7 +14,7 @@ import (
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
-// This file derives locks from live checks, and finds the open ways past a lock.
+// This file derives locks from the checks of running services, and finds the bypasses of a lock.
 
 // lockKey identifies a lock among those of all stacks.
 type lockKey struct {
@@ -40,7 +40,8 @@ func keyOf(holder string, lock cluster.Lock) lockKey {
 	return key
 }
 
-// lockWithHolder is a lock with the ID of the record that has it, or would.
+// lockWithHolder is a lock with the ID of the [cluster.Locks] record to which it belongs, whether it is stored there or
+// not.
 type lockWithHolder struct {
 	cluster.Lock
 	holder string
@@ -101,7 +102,8 @@ func (v *view) listLocksOfRoute(e *routes.Entry) (locks []cluster.Lock) {
 		for _, c := range e.Checks {
 			lock := e.NewLock(host, c.Class())
 			if c.Kind == routes.ClientRule {
-				// Beside other routers it only chooses who gets which. Alone, it closes the host.
+				// A ClientIP rule restricts access only if it is the host's only rule. Beside other routers, it merely
+				// chooses which of them a client gets.
 				if host == "" || !v.hasOneRule(host) {
 					continue
 				}
@@ -139,20 +141,20 @@ func (v *view) listOpenSchemes(e *routes.Entry, host string) (schemes []string) 
 	return schemes
 }
 
-// bypass is an address at which visitors get past a lock.
+// bypass is a route or port at which visitors get past a lock's check.
 type bypass struct {
 	cluster.LockException
 	address string
-	// route is set if the way is a route at the lock's own address, and published if it is a port.
+	// route is set if the bypass is a route at the lock's own address, and published if it is a port.
 	route     *routes.Bypass
 	published reach.PortRange
-	// isRoute is set for a route beside the lock.
+	// isRoute is set for a route at another address that leads to the same container port.
 	isRoute bool
-	// hasUnknownTarget means that it counts as beside a lock only because a route names no port of the container.
+	// hasUnknownTarget means that a route names no container port, so that it is assumed to lead to the locked one.
 	hasUnknownTarget bool
 }
 
-// canBeBlocked reports whether the edge blocks the way once the lock is stored, unless it is an exception.
+// canBeBlocked reports whether the edge blocks the bypass once the lock is stored, unless it is an exception.
 func (w bypass) canBeBlocked() bool { return w.route != nil }
 
 func (p ports) newBypass(isBeside bool) bypass {
@@ -181,7 +183,7 @@ func hasException(lock cluster.Lock, w bypass) bool {
 	return slices.ContainsFunc(lock.Exceptions, w.isWithin)
 }
 
-// listBypasses returns the open ways past a lock. live has the view's own locks.
+// listBypasses returns the routes and ports that get past a lock. live has the view's own locks.
 func (v *view) listBypasses(lock cluster.Lock, live []lockWithHolder) (bypasses []bypass) {
 	switch {
 	case lock.Class == cluster.LockEgress:
@@ -207,7 +209,7 @@ func (v *view) listBypasses(lock cluster.Lock, live []lockWithHolder) (bypasses 
 	}
 
 	isForAll := lock.Class == cluster.LockAddress && findReach(v.records, nil, readOptions(lock)).IsEverybody()
-	if isForAll { // it chooses where the port is, and keeps nobody from the service
+	if isForAll { // a public bind address keeps nobody out, so nothing can bypass it
 		return bypasses
 	}
 	return append(bypasses, v.listIndirectBypasses(lock, live)...)
@@ -288,7 +290,7 @@ func (v *view) listOpenRoutesTo(service string) routes.Table {
 	return v.openRoutes[service]
 }
 
-// shadowsCheck reports whether a way takes all requests for one of a lock's own addresses, so that its check has no
+// shadowsCheck reports whether a bypass takes all requests for one of a lock's own addresses, so that its check has no
 // effect.
 func (v *view) shadowsCheck(w bypass, lock cluster.Lock) bool {
 	if w.route == nil || w.route.IsOpenPath || !slices.Contains(v.listAddresses(lock), w.address) {

@@ -181,7 +181,7 @@ func KeepLockedPorts(
 		live = append(live, listPorts(&s.Spec)...)
 	}
 
-	// A port that is published shows its lock by itself.
+	// The lock of a published port follows from its labels. Stored locks count only for the other ports.
 	var locks []cluster.Lock
 	for _, p := range live {
 		locks = append(locks, p.listLocks()...)
@@ -207,7 +207,7 @@ func KeepLockedPorts(
 	return kept
 }
 
-// keep gives those of the ports that a lock covers its check.
+// keep sets a lock's label in spec for the ports that the lock covers, and reports whether a label can express that.
 func (p ports) keep(spec *swarm.ServiceSpec, lock cluster.Lock) bool {
 	if !lock.Ports.Covers(p.published) {
 		p.published.First = max(p.published.First, lock.Ports.First)

@@ -13,8 +13,8 @@ import (
 	"shoal.dev/shoal/internal/lib/reach"
 )
 
-// Records is the part of the cluster state that decides who reaches a port. A snapshot of the store implements it.
-// Whoever passes nil learns what holds on any swarm.
+// Records is the part of the cluster state that decides who reaches a port. A snapshot of the store implements it. With
+// nil, the result follows from the spec alone.
 type Records interface {
 	OfKind(cluster.Kind) iter.Seq[cluster.Object]
 	Swarm() *cluster.Swarm

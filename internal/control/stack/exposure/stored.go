@@ -22,7 +22,7 @@ const (
 type knownLock struct {
 	lockWithHolder
 	isLive bool
-	// blocked lists the ways at which the edge responds with 503.
+	// blocked lists the bypasses at which the edge responds with 503.
 	blocked []cluster.LockException
 
 	mustStore, isDeleted bool
@@ -113,12 +113,12 @@ func (v *view) collectLocks(stored, live []lockWithHolder) *lockSet {
 	return set
 }
 
-// updateExceptions makes each way that is served an exception, so that nothing is refused that runs. An exception ends
-// when its service is there and no longer needs it.
+// updateExceptions makes an exception of each bypass that is being served, so that a deploy of the running specs is
+// never refused. An exception ends when its service is there and no longer needs it.
 func (v *view) updateExceptions(lock *knownLock, live []lockWithHolder) {
 	bypasses, isStored := v.listBypasses(lock.Lock, live), lock.mustStore
 	lock.Exceptions = slices.DeleteFunc(slices.Clone(lock.Exceptions), func(e cluster.LockException) bool {
-		// A check that grows ends an exception too, as when its route gets the second scheme.
+		// The lock's own service can end an exception too, as when its route gets HTTP besides HTTPS.
 		isOwnersChange := lock.isLive && lock.Rule != "" && !e.IsBeside && slices.Contains(v.services, lock.Owner)
 		isInView := v.find(e.Service) != nil && (lock.Rule == "" || v.hasEdge) &&
 			(slices.Contains(v.services, e.Service) || isOwnersChange)
@@ -214,7 +214,7 @@ func measure(v any) int {
 }
 
 // forgetOldestRemoved deletes the oldest records beyond maxRemovedHolders of those whose services are all gone. It
-// spares the edited ones, and looks only once in a hundred new records.
+// spares the edited records. Since it reads all records, it runs only for every hundredth new one.
 func forgetOldestRemoved(snap *store.Snapshot, edited map[string]*cluster.Locks) (writes []store.Change) {
 	count := snap.Count(cluster.KindLocks)
 	isNew := func(record *cluster.Locks) bool { return record.Version.Index == 0 }

@@ -153,7 +153,8 @@ func (v *view) listServing() routes.Table {
 	})
 }
 
-// findReplacedHosts finds the earlier host names that lack a check of every route, if there is a new host name now.
+// findReplacedHosts finds the earlier host names that have been replaced by new ones, and lack a check which all routes
+// have now.
 func findReplacedHosts(now, then *view) (found []Widening) {
 	hosts, earlierHosts, serving := now.listHosts(), then.listHosts(), now.listServing()
 	if len(serving) == 0 || !slices.ContainsFunc(hosts, func(h string) bool {
@@ -182,8 +183,8 @@ func findReplacedHosts(now, then *view) (found []Widening) {
 	return found
 }
 
-// findReplacedPorts finds the earlier ports whose place a port with another number has taken, or routes that all have a
-// login or an allowlist.
+// findReplacedPorts finds the earlier ports that have been replaced: by a port with another number and a stricter
+// check, or by routes that all have a login or an allowlist.
 func findReplacedPorts(now, then *view) (found []Widening) {
 	current, serving := now.portsOf(then.services[0]), now.listServing()
 	for _, p := range then.portsOf(then.services[0]) {
@@ -209,7 +210,7 @@ func findReplacedPorts(now, then *view) (found []Widening) {
 		}
 
 		w := Widening{p.address(), p.spec.Name, serving[0].Checks[0].String(), cluster.PortAccess, true}
-		if len(then.table) == 0 { // visitors need one of them
+		if len(then.table) == 0 { // the service would have neither the port nor a route
 			w.Part |= cluster.PartRoutes
 		}
 		found = append(found, w)

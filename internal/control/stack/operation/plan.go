@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -60,14 +61,14 @@ type planner struct {
 func Plan(state State, request shoalapi.OperationRequest) (shoalapi.OperationPlan, error) {
 	p := &planner{State: state, request: request, graph: newGraph(state.Snap, state.Stack)}
 	if request.Timeout < 0 || (request.KillAfter != nil && *request.KillAfter < 0) {
-		return shoalapi.OperationPlan{}, invalidArgument("the timeouts of an operation must not be negative")
+		return shoalapi.OperationPlan{}, apierr.Invalid("the timeouts of an operation must not be negative")
 	}
 	if request.Kind != cluster.OperationRemove && IsBeingRemoved(state.Snap, state.Stack) {
 		p.find(check.BeingRemoved, shoalapi.Remedy{}, "%s", DescribeRemoval(state.Stack))
 		return shoalapi.OperationPlan{Findings: p.findings}, nil
 	}
 	if request.Removal.DeletesVolumes && !RemovesStack(request) {
-		return shoalapi.OperationPlan{}, invalidArgument("only the removal of a whole stack deletes volumes")
+		return shoalapi.OperationPlan{}, apierr.Invalid("only the removal of a whole stack deletes volumes")
 	}
 
 	stages, err := p.planStages()
@@ -97,7 +98,7 @@ func (p *planner) planStages() ([][]cluster.OperationStep, error) {
 	case cluster.OperationRemove:
 		return p.planServiceRemoval(chosen), nil
 	}
-	return nil, invalidArgument("unknown kind of operation %q: use start, stop, restart or remove", p.request.Kind)
+	return nil, apierr.Invalid("unknown kind of operation %q: use start, stop, restart or remove", p.request.Kind)
 }
 
 // RemovesStack reports whether a request removes a stack with its networks, secrets, configs and revisions.
@@ -217,7 +218,7 @@ func (p *planner) checkKillAfter(stages [][]cluster.OperationStep) error {
 	for _, s := range listServices(p.Snap, slices.Concat(stages...)) {
 		task := cluster.Task{Task: swarm.Task{Spec: s.Spec.TaskTemplate}}
 		if grace := task.StopGracePeriod(); *p.request.KillAfter > grace {
-			return invalidArgument("--timeout %d is longer than the stop_grace_period of %s, which is %s:\n"+
+			return apierr.Invalid("--timeout %d is longer than the stop_grace_period of %s, which is %s:\n"+
 				"raise that in the file and deploy, or leave out --timeout",
 				*p.request.KillAfter/time.Second, p.shorten(s), grace)
 		}
@@ -265,8 +266,4 @@ func listServices(snap *store.Snapshot, steps []cluster.OperationStep) (services
 		}
 	}
 	return services
-}
-
-func invalidArgument(format string, args ...any) error {
-	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }

@@ -17,6 +17,8 @@ import (
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/disaster"
 	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/lib/apierr"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -48,7 +50,7 @@ func (h *History) FindBackupPoint(
 
 	revision, err := cluster.ParseRevision(&found.config.Spec)
 	if err != nil {
-		return nil, invalidArgument("%s", err)
+		return nil, apierr.Invalid("%s", err)
 	}
 	if err := s.checkNotPreview(found); err != nil {
 		return nil, err
@@ -99,7 +101,7 @@ func (h *History) FindBackupPoint(
 // checkNotPreview refuses a preview, which would come back as a stack without its restrictions and its end.
 func (s *BackupSearch) checkNotPreview(found *savedRevision) error {
 	if found.snap.Preview(s.Stack) != nil {
-		return refusal("%s is a preview, and previews have no backups: deploy it again", s.Stack)
+		return apierr.Refusal("%s is a preview, and previews have no backups: deploy it again", s.Stack)
 	}
 	return nil
 }
@@ -136,7 +138,7 @@ func (s *BackupSearch) addVolumes(p *Point) error {
 			successors[v.record.Home] = restored.node
 		}
 		if restored.id == "" && restored.node == "" {
-			return refusal("no node can take volume %s: check the placement constraints of its services, "+
+			return apierr.Refusal("no node can take volume %s: check the placement constraints of its services, "+
 				"and 'shoal node ls'", v.record.Name)
 		}
 
@@ -193,7 +195,7 @@ func (s *BackupSearch) findPresentVolume(saved *cluster.Volume) *cluster.Volume 
 // servesSuccessor reports whether a volume serves a slot whose number a service that no longer exists has had on saved.
 func (s *BackupSearch) servesSuccessor(v, saved *cluster.Volume) bool {
 	return slices.ContainsFunc(saved.Users, func(former cluster.VolumeUser) bool {
-		_, exists := findService(s.Live, s.Stack, former.Service)
+		_, exists := s.Live.StackService(s.Stack, former.Service)
 		hasSameSlot := func(u cluster.VolumeUser) bool { return u.Slot == former.Slot }
 		return !exists && former.Slot > 0 && slices.ContainsFunc(v.Users, hasSameSlot)
 	})
@@ -231,7 +233,7 @@ func (s *BackupSearch) chooseNode(p *Point, v *cluster.Volume) string {
 // FindLastService returns the stack's service of that name from the newest state that has it.
 func (s *BackupSearch) FindLastService(name string) (*cluster.Service, *store.Snapshot) {
 	for _, state := range s.States {
-		if service, ok := findService(state.Snap, s.Stack, name); ok {
+		if service, ok := state.Snap.StackService(s.Stack, name); ok {
 			return service, state.Snap
 		}
 	}
@@ -264,7 +266,7 @@ func describeUnpinnedImages(p *Point) (notes []string) {
 	var tags []string
 	for _, spec := range p.Revision.Services {
 		if tag, digest := cluster.SplitDigest(cluster.ImageOf(&spec)); digest == "" && tag != "" {
-			tags = addSorted(tags, tag)
+			tags = strlist.AddSorted(tags, tag)
 		}
 	}
 	if len(tags) > 0 {
@@ -286,7 +288,7 @@ func (s *BackupSearch) FindImageArchives(p *Point) (archives []SavedState, _ err
 				return len(state.Images) > 0 && slices.ContainsFunc(disaster.NeededImages(state.Snap), isWanted)
 			})
 			if i < 0 {
-				return nil, refusal("no node and no backup has the image of %s in revision %d.\n"+
+				return nil, apierr.Refusal("no node and no backup has the image of %s in revision %d.\n"+
 					"Choose another time, or deploy that code and use 'shoal volume restore'", name, p.Number)
 			}
 

@@ -12,7 +12,9 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/disaster"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/lib/apierr"
 )
 
 // maxSearchedStates limits the search for a stack that was removed before its volumes' last backups. Each step reads a
@@ -56,8 +58,7 @@ type BackupSearch struct {
 	// Newest is the stack's last backup of a volume. If it has none, only At is set.
 	Newest cluster.Backup
 
-	reader      BackupReader
-	interpreter Interpreter
+	reader BackupReader
 	// end is the time before which backups count, or zero.
 	end time.Time
 	// setEnds replaces end for the volumes with these IDs; see [disaster.ChooseSets].
@@ -99,14 +100,13 @@ func (h *History) newBackupSearch(
 ) (*BackupSearch, error) {
 	live, stack := h.snap, h.stack.ID
 	s := &BackupSearch{
-		reader:      reader,
-		interpreter: h.interpreter,
-		Stack:       stack,
-		end:         point.At,
-		Live:        live,
-		backups:     map[string][]cluster.Backup{},
-		States:      []KnownState{{Snap: live}},
-		readIDs:     map[string]bool{},
+		reader:  reader,
+		Stack:   stack,
+		end:     point.At,
+		Live:    live,
+		backups: map[string][]cluster.Backup{},
+		States:  []KnownState{{Snap: live}},
+		readIDs: map[string]bool{},
 	}
 
 	for p := range store.List[*cluster.BackupPlace](live) {
@@ -124,9 +124,9 @@ func (h *History) newBackupSearch(
 
 	switch {
 	case len(s.backups) == 0 && point.From != "":
-		return nil, refusal("there is no backup repository %.70q: see 'shoal backup ls'", point.From)
+		return nil, apierr.Refusal("there is no backup repository %.70q: see 'shoal backup ls'", point.From)
 	case len(s.backups) == 0:
-		return nil, refusal("the swarm has no backup repository for stack %s.\n%s", stack, h.describeChoices())
+		return nil, apierr.Refusal("the swarm has no backup repository for stack %s.\n%s", stack, h.describeChoices())
 	}
 
 	slices.SortStableFunc(s.saved, func(a, b SavedState) int { return a.At.Compare(b.At) })
@@ -158,7 +158,7 @@ func (s *BackupSearch) findRevision(ctx context.Context, now time.Time) (*savedR
 		}
 	}
 
-	return nil, refusal("found no backup of stack %s from before %s.\n"+
+	return nil, apierr.Refusal("found no backup of stack %s from before %s.\n"+
 		"Check the name, and choose a time at which the stack was running with --at.\n"+
 		"'shoal backup ls REPOSITORY' lists the backups of volumes.\n"+
 		"For the backups of a lost swarm, see 'shoal docs backups#disaster-recovery'",
@@ -170,7 +170,7 @@ func (s *BackupSearch) findRevision(ctx context.Context, now time.Time) (*savedR
 func (s *BackupSearch) chooseSets(newest *savedRevision) (notes []string, _ error) {
 	revision, err := cluster.ParseRevision(&newest.config.Spec)
 	if err != nil {
-		return nil, invalidArgument("%s", err)
+		return nil, apierr.Invalid("%s", err)
 	}
 
 	var mounted []*cluster.Volume
@@ -325,7 +325,7 @@ func (s *BackupSearch) chooseRevision() *savedRevision {
 	var all []*savedRevision
 	for _, state := range s.States {
 		stack := findStack(state.Snap, s.Stack)
-		for _, o := range s.interpreter.ListOutcomes(state.Snap, s.Stack) {
+		for _, o := range history.ListOutcomes(state.Snap, history.LoadStack(state.Snap, s.Stack)) {
 			config, _ := store.Get[*cluster.Config](state.Snap, o.ID)
 			hasMigratedData := !o.State.HasEnded() && o.Number == data.Revision && o.DataMark.At.Equal(data.At)
 			hasRun := o.WasLive || o.WasWritten || hasMigratedData

@@ -11,18 +11,20 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stack/drift"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// savedService is a service in one cluster state.
+// savedService is a service as one saved cluster state has it.
 type savedService struct {
 	*cluster.Service
 	snap *store.Snapshot
 }
 
-// addDrift gives a point the changes by hand that its revision had when the newest backup was taken. The saved
-// cluster states show them, unless a service was changed twice between two of them.
+// addDrift gives a point the manual changes that its revision had when the newest backup was taken. The saved cluster
+// states show them, unless a service was changed twice between two of them.
 func (s *BackupSearch) addDrift(p *Point, revisionID string) {
 	state := cluster.StackState{Services: rollout.Specs{}}
 	var unsure []string
@@ -34,11 +36,11 @@ func (s *BackupSearch) addDrift(p *Point, revisionID string) {
 			unsure = append(unsure, name)
 		}
 
-		// Rotations and what a failed revision has left are no changes by hand.
-		if !s.interpreter.HasDrifted(seen.snap, s.Stack, name) {
+		// Rotations and what a failed revision has left are no manual changes.
+		if len(drift.Scan(seen.snap, s.Stack).Changes[name]) == 0 {
 			continue
 		}
-		if spec, differs := s.interpreter.DescribeState(seen.snap, s.Stack, p.Revision.Services).Services[name]; differs {
+		if spec, differs := history.DescribeState(seen.snap, s.Stack, p.Revision.Services).Services[name]; differs {
 			state.Services[name] = spec
 		}
 	}
@@ -77,7 +79,7 @@ func (s *BackupSearch) isConfirmed(seen savedService) bool {
 
 	isAbsent := true
 	for _, state := range s.States {
-		service, exists := findService(state.Snap, s.Stack, seen.Spec.Name)
+		service, exists := state.Snap.StackService(s.Stack, seen.Spec.Name)
 		if !exists || state.isOlderThan(s.Newest.At) {
 			continue
 		}

@@ -107,7 +107,7 @@ func (all checkpointList) findBeforeDamage(newest *stackCheckpoint) *stackCheckp
 			continue
 		}
 
-		// A new image that went back completely is not to blame for the trouble of a later release that went live.
+		// A new image that was rolled back completely is not to blame for the damage of a later release that went live.
 		wasUndone := c.deploy.WentBack && len(c.deploy.Stayed) == 0
 		isAcquitted := c.deploy.LeftDataAlone || (!c.HasMigration && wasUndone && newest.deploy.WasLive)
 		if c.MayPrecedeDamage() && !isAcquitted {

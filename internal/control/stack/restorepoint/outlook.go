@@ -11,6 +11,8 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/stack/drift"
 	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/lib/apierr"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -22,7 +24,7 @@ func CheckRestart(snap *store.Snapshot, stack string, now time.Time) error {
 	if task == nil {
 		return nil
 	}
-	return refusal("%s would stop and not start again: %s", task.ServiceName, obstacle)
+	return apierr.Refusal("%s would stop and not start again: %s", task.ServiceName, obstacle)
 }
 
 // describeServiceChanges returns the plan's notes on the services that a restore changes, and the jobs that it runs.
@@ -39,11 +41,11 @@ func describeServiceChanges(snap *store.Snapshot, r *cluster.Rollout) (notes []s
 		}
 
 		if what := describeChanges(drift.Find(known)); what != "" {
-			changed = addSorted(changed, c.Name+" ("+what+")")
+			changed = strlist.AddSorted(changed, c.Name+" ("+what+")")
 		}
 		if c.Spec != nil && cluster.IsJob(c.Spec) && !cluster.Scheduled(c.Spec) {
 			if count := rollout.TaskCount(c.Spec); count == nil || *count > 0 {
-				jobs = addSorted(jobs, c.Name)
+				jobs = strlist.AddSorted(jobs, c.Name)
 			}
 		}
 	}
@@ -73,7 +75,7 @@ func describeDowntime(snap *store.Snapshot, stack string) (notes []string) {
 				longest, slowest = stop, s.Spec.Name
 			}
 			if n, _ := snap.Node(t.NodeID); n != nil && n.IsStopped() {
-				silent = addSorted(silent, homes.Hostname(snap, n.ID))
+				silent = strlist.AddSorted(silent, homes.Hostname(snap, n.ID))
 			}
 		}
 	}

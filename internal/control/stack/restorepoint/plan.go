@@ -21,6 +21,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/lib/apierr"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -36,7 +38,8 @@ type Request struct {
 
 // Key returns the [cluster.DataRestore.Point] of the request.
 func (r *Request) Key() string {
-	choices := fmt.Appendf(nil, "%q %q %q", r.Point.ID, addSorted(nil, r.Keep...), addSorted(nil, r.Empty...))
+	choices := fmt.Appendf(nil, "%q %q %q", r.Point.ID, strlist.AddSorted(nil, r.Keep...),
+		strlist.AddSorted(nil, r.Empty...))
 	return fmt.Sprintf("%.16x", sha256.Sum256(choices))
 }
 
@@ -80,7 +83,7 @@ func (r *Request) PlanVolumes(ctx context.Context, s Rehearsal) (*cluster.DataRe
 			Requested:  true,
 		}
 		if err := checkRestorable(snap, v, move, isNew); err != nil {
-			return nil, refusal("volume %s cannot be restored: %v", v.Name, err)
+			return nil, apierr.Refusal("volume %s cannot be restored: %v", v.Name, err)
 		}
 		if err := checkRightsToData(ctx, snap, s.Stack, v); err != nil {
 			return nil, err
@@ -89,7 +92,7 @@ func (r *Request) PlanVolumes(ctx context.Context, s Rehearsal) (*cluster.DataRe
 			return nil, err
 		}
 		if slices.ContainsFunc(r.Records, func(other *cluster.Volume) bool { return other.ID == v.ID }) {
-			return nil, refusal("the restore point has two versions of volume %s for one node", v.Name)
+			return nil, apierr.Refusal("the restore point has two versions of volume %s for one node", v.Name)
 		}
 
 		shown := shoalapi.RestoredVolume{
@@ -149,10 +152,10 @@ func (r *Request) chooseVolumes(s Rehearsal) ([]pointVolume, error) {
 		lacking = append(lacking, name)
 		switch isKept, isEmptied := slices.Contains(r.Keep, name), slices.Contains(r.Empty, name); {
 		case isKept && isEmptied:
-			return nil, invalidArgument("volume %s cannot both keep its data and start empty", name)
+			return nil, apierr.Invalid("volume %s cannot both keep its data and start empty", name)
 		case isKept:
 		case isEmptied && len(others) == 0 && hasRunWith(snap, stack, name):
-			return nil, refusal("the swarm does not track the data of volume %s, and cannot empty it", name)
+			return nil, apierr.Refusal("the swarm does not track the data of volume %s, and cannot empty it", name)
 		case isEmptied:
 			for _, v := range others {
 				volumes = append(volumes, pointVolume{name: v.Name, id: v.ID})
@@ -164,7 +167,7 @@ func (r *Request) chooseVolumes(s Rehearsal) ([]pointVolume, error) {
 
 	for _, name := range slices.Concat(r.Keep, r.Empty) {
 		if !slices.Contains(lacking, name) {
-			return nil, invalidArgument("volume %.70q needs no choice.\n"+
+			return nil, apierr.Invalid("volume %.70q needs no choice.\n"+
 				"--keep-volume and --empty-volume take the full name of a volume that has no\n"+
 				"checkpoint or backup to go back to. Such volumes: %s",
 				name, cmp.Or(strings.Join(lacking, ", "), "none"))
@@ -206,7 +209,7 @@ func (r *Request) refuseUncovered(snap *store.Snapshot, specs rollout.Specs) err
 			lines = append(lines, "For backups from before the keys were rotated, add --from "+p.Spec.Name+".")
 		}
 	}
-	return refusal("%s", strings.Join(lines, "\n"))
+	return apierr.Refusal("%s", strings.Join(lines, "\n"))
 }
 
 // listDumpsOf names the point's volumes that may hold a dump of the lacking volumes, because one service mounts both.
@@ -214,8 +217,8 @@ func (r *Request) listDumpsOf(lacking []string, specs rollout.Specs) (names []st
 	for _, spec := range specs {
 		mounted := homes.Names(homes.NextTask(&cluster.Service{Service: swarm.Service{Spec: spec}}, 1))
 		for _, v := range r.Point.volumes {
-			if v.holdsDump && slices.Contains(mounted, v.name) && slices.ContainsFunc(mounted, isAmong(lacking)) {
-				names = addSorted(names, v.name)
+			if v.holdsDump && slices.Contains(mounted, v.name) && slices.ContainsFunc(mounted, strlist.Among(lacking)) {
+				names = strlist.AddSorted(names, v.name)
 			}
 		}
 	}
@@ -374,7 +377,7 @@ func listUntrackedPaths(specs rollout.Specs) (paths []string) {
 		for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
 			isFolder := m.Type == mount.TypeBind && path.Ext(m.Source) != ".sock"
 			if !m.ReadOnly && (isFolder || !homes.HasLocalDriver(m)) {
-				paths = addSorted(paths, m.Target+" of "+name)
+				paths = strlist.AddSorted(paths, m.Target+" of "+name)
 			}
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/drift"
 	"shoal.dev/shoal/internal/control/stack/rollout"
+	"shoal.dev/shoal/internal/lib/apierr"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -85,12 +87,12 @@ func (v pointVolume) source() cluster.MoveSource {
 func newLocalPoint(snap *store.Snapshot, revisionID string, state *cluster.StackState) (*Point, error) {
 	config, exists := store.Get[*cluster.Config](snap, revisionID)
 	if !exists {
-		return nil, refusal("the stack has no revision to run with that data: deploy it first")
+		return nil, apierr.Refusal("the stack has no revision to run with that data: deploy it first")
 	}
 
 	revision, err := cluster.ParseRevision(&config.Spec)
 	if err != nil {
-		return nil, invalidArgument("%s", err)
+		return nil, apierr.Invalid("%s", err)
 	}
 
 	p := &Point{
@@ -204,7 +206,7 @@ func (h *History) noteMissingMigrations(p *Point) {
 	var names []string
 	for _, v := range p.volumes {
 		if h.findDataMark(v).Lacks(p.DataMark) {
-			names = addSorted(names, v.name)
+			names = strlist.AddSorted(names, v.name)
 		}
 	}
 	if len(names) > 0 {
@@ -235,13 +237,13 @@ func describeChanges(changes []drift.Change) string {
 		case shoalapi.DriftRemoved:
 			return "removed"
 		}
-		keys = addSorted(keys, c.Setting)
+		keys = strlist.AddSorted(keys, c.Setting)
 	}
 	return strings.Join(keys, ", ")
 }
 
 // RecordWithoutState takes the changes of the point's state out of the specs that the restore's revision records. So
-// they stay changes by hand, and no later command undoes them without a word.
+// they stay manual changes, and no later command undoes them without a word.
 func (p *Point) RecordWithoutState(recorded rollout.Specs, record func(swarm.ServiceSpec)) {
 	for name, ran := range p.State.Services {
 		own, isPart := p.deployed[name]

@@ -9,25 +9,11 @@ package restorepoint
 
 import (
 	"cmp"
-	"fmt"
-	"slices"
-
-	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 )
-
-// Interpreter tells what a cluster state, which may be a saved one, says about a stack's revisions and services.
-type Interpreter interface {
-	// ListOutcomes returns an outcome for each revision, oldest first.
-	ListOutcomes(snap *store.Snapshot, stack string) []cluster.Outcome
-	// DescribeState returns how the services differ from the specs of a revision.
-	DescribeState(snap *store.Snapshot, stack string, deployed rollout.Specs) cluster.StackState
-	// HasDrifted reports whether a service differs from its revision because a person has changed it.
-	HasDrifted(snap *store.Snapshot, stack, service string) bool
-}
 
 // findStack returns a stack's record, or an empty one. The caller must not change it.
 func findStack(snap *store.Snapshot, name string) *cluster.Stack {
@@ -35,30 +21,8 @@ func findStack(snap *store.Snapshot, name string) *cluster.Stack {
 	return cmp.Or(stack, &cluster.Stack{ID: name})
 }
 
-// findService returns the service of that name, unless it is another stack's.
-func findService(snap *store.Snapshot, stack, name string) (*cluster.Service, bool) {
-	s, exists := snap.ServiceByName(name)
-	return s, exists && s.Spec.Labels[cluster.LabelStack] == stack
-}
-
 // readSpecs returns the specs of a revision. Anybody can give a config the label, so other data has none.
 func readSpecs(revision *cluster.Config) rollout.Specs {
 	r, _ := cluster.ParseRevision(&revision.Spec)
 	return r.Services
-}
-
-func addSorted(list []string, values ...string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(list, values))))
-}
-
-func isAmong(names []string) func(string) bool {
-	return func(name string) bool { return slices.Contains(names, name) }
-}
-
-func invalidArgument(format string, args ...any) error {
-	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
-}
-
-func refusal(format string, args ...any) error {
-	return errdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf(format, args...))
 }

@@ -13,6 +13,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/history"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -192,7 +194,7 @@ func (h *History) newSetAsidePoint(e setAsideEntry, r shoalapi.StackRestore) (*P
 func (h *History) newPointOfCode(data cluster.SetAsideData) (*Point, error) {
 	revisionID, state, note := data.RevisionID, h.stack.FindState(data.State), ""
 	if config, exists := store.Get[*cluster.Config](h.snap, h.stack.LastServed().ID); exists && revisionID == "" {
-		revisionID, state = config.ID, new(h.interpreter.DescribeState(h.snap, h.stack.ID, readSpecs(config)))
+		revisionID, state = config.ID, new(history.DescribeState(h.snap, h.stack.ID, readSpecs(config)))
 		note = "Shoal has no record of the code that ran with this data. " +
 			"The services keep today's code and settings, which may not fit it."
 	}
@@ -257,7 +259,7 @@ func checkRoomForOldData(ctx context.Context, snap *store.Snapshot, v *cluster.V
 		return nil
 	}
 
-	return refusal("volume %s has %d sets of old data already, the limit for an operator:\n  %s\n"+
+	return apierr.Refusal("volume %s has %d sets of old data already, the limit for an operator:\n  %s\n"+
 		"Each set may hold writes that exist nowhere else. Save what you need,\n"+
 		"then ask an admin to remove one with 'shoal volume rm' on its node",
 		v.Name, len(sets), strings.Join(sets, "\n  "))

@@ -11,6 +11,9 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control/stack/history"
+	"shoal.dev/shoal/internal/lib/apierr"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -22,9 +25,8 @@ func nameBackup(at time.Time) string { return at.UTC().Format(backupNameLayout) 
 
 // History is a stack's revisions and the versions of its data, in one cluster state.
 type History struct {
-	snap        *store.Snapshot
-	stack       *cluster.Stack
-	interpreter Interpreter
+	snap  *store.Snapshot
+	stack *cluster.Stack
 
 	outcomes    []cluster.Outcome
 	checkpoints checkpointList
@@ -33,13 +35,12 @@ type History struct {
 }
 
 // ReadHistory returns the history of a stack, which need not exist.
-func ReadHistory(snap *store.Snapshot, name string, interpreter Interpreter) *History {
+func ReadHistory(snap *store.Snapshot, name string) *History {
 	stack := findStack(snap, name)
 	return &History{
 		snap:        snap,
 		stack:       stack,
-		interpreter: interpreter,
-		outcomes:    interpreter.ListOutcomes(snap, name),
+		outcomes:    history.ListOutcomes(snap, history.LoadStack(snap, name)),
 		checkpoints: listCheckpoints(snap, name),
 		former:      listFormerCheckpoints(snap, name),
 		setAside:    listSetAside(snap, stack),
@@ -199,7 +200,7 @@ func (h *History) describeBackups() (entry shoalapi.TimelineEntry) {
 			continue
 		}
 
-		repositories = addSorted(repositories, state.Place)
+		repositories = strlist.AddSorted(repositories, state.Place)
 		entry.Volumes = append(entry.Volumes, shoalapi.RestoredVolume{
 			Name:   v.Name,
 			Node:   homes.Hostname(h.snap, v.Home),
@@ -231,12 +232,12 @@ func CheckChoice(r shoalapi.StackRestore) error {
 		"a backup": r.Backup != nil,
 	} {
 		if isUsed {
-			choices = addSorted(choices, name)
+			choices = strlist.AddSorted(choices, name)
 		}
 	}
 
 	if len(choices) > 1 {
-		return invalidArgument("%s choose different restore points: use one of them", strings.Join(choices, " and "))
+		return apierr.Invalid("%s choose different restore points: use one of them", strings.Join(choices, " and "))
 	}
 	return nil
 }
@@ -260,12 +261,13 @@ func (h *History) FindPoint(r shoalapi.StackRestore) (*Point, error) {
 		if HasBackupRepository(h.snap) {
 			advice += ". 'shoal stack restore " + h.stack.ID + "' reads its backups"
 		}
-		return nil, refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n%s", h.stack.ID, advice)
+		return nil, apierr.Refusal("stack %s is not deployed: check the name with 'shoal stack ls'.\n%s", h.stack.ID,
+			advice)
 	}
 
 	p, err := h.choosePoint(r)
 	if err != nil {
-		return nil, refusal("%v.\n%s", err, h.describeChoices())
+		return nil, apierr.Refusal("%v.\n%s", err, h.describeChoices())
 	}
 
 	h.noteKeptCode(p)

@@ -2,7 +2,7 @@ package rollout
 
 import "shoal.dev/shoal/internal/cluster"
 
-// FindChangedAccess returns the trouble of a rollout that would overwrite ports, routes or an egress list that another
+// FindChangedAccess returns the failure of a rollout that would overwrite ports, routes or an egress list that another
 // command has changed, or nil. A mix of both versions would be one that nobody has asked for.
 func (v *View) FindChangedAccess() *Failure {
 	for _, c := range v.work() {
@@ -14,7 +14,8 @@ func (v *View) FindChangedAccess() *Failure {
 			continue // the command has made the revision's own change
 		}
 
-		// No service is at fault, so this one too gives up a template that it has only for its hooks or canaries.
+		// The failure names no service. That lets the rollout take the new template back from this service too, if only
+		// its hooks or canaries have run it.
 		reason := "the ports, routes or egress list of service " + c.Name + " were changed by another command"
 		return &Failure{State: cluster.RevisionSuperseded, Reason: reason}
 	}

@@ -50,39 +50,67 @@ func (v *View) Activity() Activity {
 	return ChangingServices
 }
 
-// activityRules answers the questions about a rollout for one [Activity]. Package stack advances each activity.
-type activityRules interface {
-	moves() []Move
-	failure() *Failure
-	waitsFor(service string) string
-}
-
-func (v *View) rules() activityRules {
+// Moves returns what to do now, in order. Only the changes of services, a restore and an undo have moves.
+func (v *View) Moves() []Move {
+	var isDue bool
 	switch v.Activity() {
-	case Preparing:
-		return preparing{v}
-	case Waking:
-		return waking{v}
-	case TakingCheckpoint:
-		return takingCheckpoint{v}
-	case Restoring:
-		return restoring{v}
-	case CheckingWrites:
-		return checkingWrites{v}
+	case ChangingServices:
+		isDue = v.findStop() == nil
+	case Restoring: // it writes the services after the swap, while they are stopped
+		isDue = v.rollout.Preparation == nil && v.rollout.Restore.HasSwapped()
 	case Undoing:
-		return undoing{v}
+		isDue = true
 	}
-	return changingServices{v}
-}
 
-// Moves returns what to do now, in order.
-func (v *View) Moves() []Move { return v.rules().moves() }
+	if !isDue {
+		return nil
+	}
+	return v.listDueMoves()
+}
 
 // Failure returns why the rollout cannot go on, or nil.
-func (v *View) Failure() *Failure { return v.rules().failure() }
+func (v *View) Failure() *Failure {
+	switch activity := v.Activity(); {
+	case activity == Undoing: // an undo makes all its changes, whatever becomes of them
+		return nil
+	case activity == CheckingWrites:
+		return v.findFailureAfterWriteCheck()
+	case v.rollout.Preparation != nil: // a restore pulls its images while it fetches the data
+		return cmp.Or(v.findAnyInterference(), v.findFailedPull(v.rollout.Preparation))
+	case activity == Waking, activity == TakingCheckpoint, activity == Restoring && !v.rollout.Restore.HasSwapped():
+		return v.findAnyInterference()
+	}
+
+	if t := v.findManualChange(); t != nil {
+		return t
+	}
+	if stop := v.findStop(); stop != nil {
+		return v.judgeAfterStop(stop)
+	}
+	return v.addOverlapHint(v.findFailedService())
+}
 
 // WaitsFor returns what keeps the rollout from a service, or "". The service's own hooks and canaries do not count.
-func (v *View) WaitsFor(name string) string { return v.rules().waitsFor(name) }
+func (v *View) WaitsFor(name string) string {
+	switch activity, c := v.Activity(), v.changes[name]; {
+	case activity == Restoring:
+		return v.describeRestoreWait()
+	case activity == CheckingWrites:
+		return v.describeWriteCheckWait(name)
+	case activity == Undoing, c == nil, c.Progress == cluster.ChangeMade, v.isBusy(c):
+		return ""
+	case activity == Preparing:
+		return "the image of " + listSome(v.rollout.Preparation.Services)
+	case activity == Waking:
+		return "the stack to wake"
+	case activity == TakingCheckpoint:
+		return "the checkpoint"
+	case c.Spec == nil: // services are pruned last
+		return listSome(v.listUnfinished())
+	default:
+		return cmp.Or(v.findTurn(c).waitsFor, v.findFormerWriter(c))
+	}
+}
 
 // State returns the state of a revision that has no [View.Failure].
 func (v *View) State() cluster.RevisionState {
@@ -90,70 +118,6 @@ func (v *View) State() cluster.RevisionState {
 		return cluster.RevisionRolling
 	}
 	return v.judgeProgress()
-}
-
-// isWaiting reports whether the rollout has yet to complete the change of a service, which is not busy by itself.
-func (v *View) isWaiting(name string) bool {
-	c := v.changes[name]
-	return c != nil && c.Progress != cluster.ChangeMade && !v.isBusy(c)
-}
-
-type preparing struct{ *View }
-
-func (preparing) moves() []Move { return nil }
-
-func (a preparing) failure() *Failure {
-	return cmp.Or(a.findAnyInterference(), a.findFailedPull(a.rollout.Preparation))
-}
-
-func (a preparing) waitsFor(name string) string {
-	if !a.isWaiting(name) {
-		return ""
-	}
-	return "the image of " + listSome(a.rollout.Preparation.Services)
-}
-
-type waking struct{ *View }
-
-func (waking) moves() []Move       { return nil }
-func (a waking) failure() *Failure { return a.findAnyInterference() }
-
-func (a waking) waitsFor(name string) string {
-	if !a.isWaiting(name) {
-		return ""
-	}
-	return "the stack to wake"
-}
-
-type takingCheckpoint struct{ *View }
-
-func (takingCheckpoint) moves() []Move       { return nil }
-func (a takingCheckpoint) failure() *Failure { return a.findAnyInterference() }
-
-func (a takingCheckpoint) waitsFor(name string) string {
-	if !a.isWaiting(name) {
-		return ""
-	}
-	return "the checkpoint"
-}
-
-type changingServices struct{ *View }
-
-func (a changingServices) moves() []Move {
-	if a.findStop() != nil {
-		return nil
-	}
-	return a.listDueMoves()
-}
-
-func (a changingServices) failure() *Failure {
-	if t := a.findManualChange(); t != nil {
-		return t
-	}
-	if stop := a.findStop(); stop != nil {
-		return a.judgeAfterStop(stop)
-	}
-	return a.addOverlapHint(a.findFailedService())
 }
 
 // addOverlapHint adds to the reason of a failure that Shoal has run two instances of the service. t may be nil.
@@ -169,43 +133,3 @@ func (v *View) addOverlapHint(t *Failure) *Failure {
 	}
 	return t
 }
-
-func (a changingServices) waitsFor(name string) string {
-	switch c := a.changes[name]; {
-	case !a.isWaiting(name):
-		return ""
-	case c.Spec == nil: // services are pruned last
-		return listSome(a.listUnfinished())
-	default:
-		return cmp.Or(a.findTurn(c).waitsFor, a.findFormerWriter(c))
-	}
-}
-
-// restoring pulls the images beside the data. It writes the services after the swap, while they are stopped.
-type restoring struct{ *View }
-
-func (a restoring) moves() []Move {
-	if a.rollout.Preparation != nil || !a.rollout.Restore.HasSwapped() {
-		return nil
-	}
-	return a.listDueMoves()
-}
-
-func (a restoring) failure() *Failure {
-	switch {
-	case a.rollout.Preparation != nil:
-		return preparing(a).failure()
-	case !a.rollout.Restore.HasSwapped():
-		return a.findAnyInterference()
-	}
-	return changingServices(a).failure()
-}
-
-func (a restoring) waitsFor(string) string { return a.describeRestoreWait() }
-
-// undoing makes its changes side by side, and to their end whatever becomes of them.
-type undoing struct{ *View }
-
-func (a undoing) moves() []Move        { return a.listDueMoves() }
-func (undoing) failure() *Failure      { return nil }
-func (undoing) waitsFor(string) string { return "" }

@@ -8,11 +8,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// A program that needs longer to reach its crash than the monitor period counts as up between its crashes. So the
-// verdict on a changed service stays open until the revision is live.
+// A program that needs longer to reach its crash than the monitor period counts as up between its crashes. So a rollout
+// goes on watching a changed service until the revision is live.
 
 const (
 	// crashMargin is how much longer than its crashed tasks a new task must run to count as up.
@@ -145,7 +146,8 @@ func (v *View) hasOutlasted(s *cluster.Service, crashes []*cluster.Task) bool {
 }
 
 // findOthersReadyAt returns since when the services for which s may wait have run without a change. areReady is false
-// while one of them is starting. Services that fail by themselves do not count, or two would excuse each other.
+// while one of them is starting. Failing services do not count. Otherwise each of two failing services would seem to
+// wait for the other.
 func (v *View) findOthersReadyAt(s *cluster.Service) (at time.Time, areReady bool) {
 	for name, other := range v.services {
 		if other == s || other.JobStatus != nil || len(other.UnmetDependencies()) > 0 || !v.mayWaitFor(s, other) {
@@ -154,7 +156,8 @@ func (v *View) findOthersReadyAt(s *cluster.Service) (at time.Time, areReady boo
 
 		tasks := v.tasksOf(name)
 		isFailing := func(t *cluster.Task) bool {
-			isStuck := v.isIdle(t) || v.restsOnOtherPort(t) || failsItsRoute(t)
+			isStuck := readiness.IsIdle(v.snap, t) || readiness.RestsOnOtherPort(v.snap, t) ||
+				readiness.FailsItsRoute(t)
 			return (status.HasFailed(t) && t.EndedAt.After(v.rollout.StartedAt)) || (isStuck && !t.Ended())
 		}
 		if slices.ContainsFunc(tasks, isFailing) && !s.DependsOn(name) {
@@ -175,7 +178,7 @@ func (v *View) findOthersReadyAt(s *cluster.Service) (at time.Time, areReady boo
 }
 
 // mayWaitFor reports whether the program of s may need another service in order to start. Without this, a worker that
-// is replaced together with its web service would excuse every crash of that service's first task.
+// is replaced together with its web service would seem to explain every crash of that service's first task.
 func (v *View) mayWaitFor(s, other *cluster.Service) bool {
 	switch {
 	case !v.hasFallback, s.DependsOn(other.Spec.Name):

@@ -24,7 +24,7 @@ func (v *View) describeRestoreWait() string {
 	return "the swap of " + listSome(names)
 }
 
-// FailBeforeChanges returns the trouble of a rollout that fails before it has changed a service. service may be "".
+// FailBeforeChanges returns the failure of a rollout that ends before it has changed a service. service may be "".
 func (v *View) FailBeforeChanges(service, reason string) *Failure {
 	// The earlier revision is still whole, unless this rollout has taken over from another.
 	hasTakenOver := slices.ContainsFunc(v.rollout.Changes, func(c *cluster.ServiceChange) bool {

@@ -14,21 +14,21 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// usualStart is how long tasks may take to start before that speaks against their revision.
+// usualStart is how long tasks may take to start before their revision counts as failing.
 const usualStart = 30 * time.Second
 
-// Failure is why a rollout ends before its revision is live.
+// Failure is why a rollout ends before its revision is live: it has failed, or was superseded.
 type Failure struct {
 	State           cluster.RevisionState // failed or superseded
 	Service, Reason string
-	// GoesBack means that the other services follow the one that has failed to their earlier specs.
+	// GoesBack means that the whole revision is rolled back, and not only the service that has failed.
 	GoesBack bool
 }
 
-// findAnyInterference returns the trouble with a service that another command has removed, changed or stopped, or nil.
+// findAnyInterference returns the failure of a service that another command has removed, changed or stopped, or nil.
 func (v *View) findAnyInterference() *Failure { return cmp.Or(v.findManualChange(), v.findStop()) }
 
-// findManualChange returns the trouble with a service that another command has removed or changed, or nil.
+// findManualChange returns the failure of a service that another command has removed or changed, or nil.
 func (v *View) findManualChange() *Failure {
 	for _, c := range v.rollout.Changes {
 		if t := v.findInterference(c); t != nil {
@@ -38,7 +38,7 @@ func (v *View) findManualChange() *Failure {
 	return nil
 }
 
-// findFailedService returns the trouble with a service that the revision has changed or broken, or nil.
+// findFailedService returns the failure of a service that the revision has changed or broken, or nil.
 func (v *View) findFailedService() *Failure {
 	// Services that change side by side do so whatever becomes of the others.
 	if !v.isStaged() && !v.IsWritten() {
@@ -76,7 +76,7 @@ func (v *View) findFailedService() *Failure {
 	return nil
 }
 
-// findFailedPull returns the trouble of a rollout whose images cannot be pulled, or nil.
+// findFailedPull returns the failure of a rollout whose images cannot be pulled, or nil.
 func (v *View) findFailedPull(p *cluster.Preparation) *Failure {
 	if p.Failure == "" {
 		return nil
@@ -84,7 +84,7 @@ func (v *View) findFailedPull(p *cluster.Preparation) *Failure {
 	return v.FailBeforeChanges(p.FailedService, p.Failure)
 }
 
-// findInterference returns the trouble with a service that somebody has removed, or has changed after the rollout.
+// findInterference returns the failure of a service that somebody has removed, or has changed after the rollout.
 func (v *View) findInterference(c *cluster.ServiceChange) *Failure {
 	switch s := v.services[c.Name]; {
 	case c.Spec == nil || c.ID == "" || c.IsAwaited && c.Progress == cluster.ChangeWaits:
@@ -99,7 +99,7 @@ func (v *View) findInterference(c *cluster.ServiceChange) *Failure {
 	return nil
 }
 
-// findFailure returns the trouble with a service whose change has begun and cannot succeed, or nil.
+// findFailure returns the failure of a service whose change has begun and cannot succeed, or nil.
 func (v *View) findFailure(c *cluster.ServiceChange) *Failure {
 	if c.Spec == nil || c.Progress == cluster.ChangeWaits {
 		return nil
@@ -116,7 +116,7 @@ func (v *View) findFailure(c *cluster.ServiceChange) *Failure {
 		return v.findHopelessStart(c)
 	case !v.isStaged():
 		return nil // nothing waits, and the end of the rollback is part of the verdict
-	case verdict.State == status.Updating: // it is on its way back
+	case verdict.State == status.Updating: // its rollback is under way
 		verdict.Reason = status.DescribeFailedUpdate(&s.Service)
 	}
 
@@ -141,7 +141,7 @@ func (v *View) describeFailedTask(s *cluster.Service) string {
 	return ""
 }
 
-// Fail returns the trouble of a rollout in which a service has failed. The revision goes back if the service deploys
+// Fail returns the failure of a rollout in which a service has failed. The revision goes back if the service deploys
 // safely and asks for nothing else, and an earlier revision has been live.
 func (v *View) Fail(service, reason string) *Failure {
 	t := failedBy(service, reason)
@@ -193,7 +193,7 @@ func HasAbandonedSlot(snap *store.Snapshot, s *cluster.Service) bool {
 	return false
 }
 
-// failedBy returns the trouble of a rollout that stops where it is.
+// failedBy returns the failure of a rollout that stops where it is.
 func failedBy(service, reason string) *Failure {
 	return &Failure{State: cluster.RevisionFailed, Service: service, Reason: "service " + service + ": " + reason}
 }
@@ -207,8 +207,8 @@ func (v *View) IsWritten() bool {
 	return !slices.ContainsFunc(v.work(), func(c *cluster.ServiceChange) bool { return c.Progress != cluster.ChangeMade })
 }
 
-// IsOnlyStarting reports whether the services that the rollout has changed are up, or starting without trouble.
-// A script that does not wait may deploy again at that point, and expects a rollback to return here.
+// IsOnlyStarting reports whether the services that the rollout has changed are up, or starting without errors. A script
+// that does not wait may deploy again at that point, and expects a rollback to return here.
 func (v *View) IsOnlyStarting() bool {
 	unfinished := v.listUnfinished()
 	for _, name := range unfinished {

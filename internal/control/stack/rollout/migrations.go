@@ -191,3 +191,30 @@ func MarkOfRevision(snap *store.Snapshot, revision *cluster.Config) *cluster.Dat
 	}
 	return &cluster.DataMark{Revision: number, At: revision.CreatedAt}
 }
+
+// HasMigration reports whether a rollout runs pre-start hooks, or a service whose completion others wait for.
+func HasMigration(r *cluster.Rollout) bool {
+	return slices.ContainsFunc(r.Changes, func(c *cluster.ServiceChange) bool { return c.HasHooks || c.IsAwaited })
+}
+
+// ComparePrograms returns the greatest change of a program in a rollout that has changed no service yet. A service
+// without a volume counts too, because it may migrate the data of another.
+func ComparePrograms(snap *store.Snapshot, r *cluster.Rollout) (greatest cluster.ProgramChange) {
+	if HasMigration(r) {
+		return cluster.NewCode
+	}
+
+	for _, c := range r.Changes {
+		if c.Spec == nil {
+			continue
+		}
+
+		s, exists := store.Get[*cluster.Service](snap, c.ID)
+		if !exists {
+			return cluster.NewCode
+		}
+		before := cmp.Or(s.SpecInForce(), &s.Spec)
+		greatest = max(greatest, cluster.CompareProgram(&before.TaskTemplate, &c.Spec.TaskTemplate))
+	}
+	return greatest
+}

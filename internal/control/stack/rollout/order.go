@@ -110,7 +110,8 @@ func Order(r *cluster.Rollout, all Specs) {
 	}
 }
 
-// isMigration reports whether later stages wait for the change to succeed.
+// isMigration reports whether a change has pre-start hooks, or other services wait for its completion. Later stages
+// wait until it has succeeded.
 func isMigration(c *cluster.ServiceChange) bool { return c.HasHooks || c.IsAwaited }
 
 // nearestChanged returns the changed services that one depends on, directly or through unchanged ones.
@@ -130,8 +131,8 @@ func (all Specs) nearestChanged(name string, isChanged, seen map[string]bool) (f
 	return found
 }
 
-// mayServeMigrations reports whether a service looks like a database for which the steps wait without saying so: it is
-// new, writes to a volume, depends on nothing, and has neither their image nor a built one.
+// mayServeMigrations reports whether a service looks like a database that the migrations need, although no depends_on
+// says so: it is new, writes to a volume, depends on nothing, and has neither their image nor a built one.
 func (all Specs) mayServeMigrations(c *cluster.ServiceChange, migrations []string) bool {
 	image := cluster.ImageOf(c.Spec)
 	hasImage := func(migration string) bool {

@@ -7,19 +7,18 @@ import (
 	"slices"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/depends"
+	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // The checks in this file are for services in the mode "compose". They end a rollout whose update would
 // otherwise wait forever, or succeed with a site that nobody can reach.
 
-// findDeadPort returns the trouble with a change that points a route or a published port at a container port on which
-// the running tasks do not listen. Such a change replaces no task, so no new task would notice.
+// findDeadPort returns the failure of a change that points a route or a published port at a container port on which the
+// running tasks do not listen. Such a change replaces no task, so no new task would notice.
 func (v *View) findDeadPort(c *cluster.ServiceChange) *Failure {
 	s := v.services[c.Name]
 	if s == nil || c.Spec == nil || c.Progress != cluster.ChangeWaits {
@@ -50,7 +49,7 @@ func (v *View) findDeadPort(c *cluster.ServiceChange) *Failure {
 	return nil
 }
 
-// findHopelessStart returns the trouble with a changed service for whose tasks waiting is of no use, or nil.
+// findHopelessStart returns the failure of a changed service for whose tasks waiting is of no use, or nil.
 func (v *View) findHopelessStart(c *cluster.ServiceChange) *Failure {
 	s := v.services[c.Name]
 	if !cluster.IsComposeMode(c.Spec.Labels) || v.verdicts[c.Name].State == status.Up {
@@ -63,11 +62,13 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Failure {
 		case moved != nil && v.hadTimeToStart(s, cluster.RestTime):
 			// A wait for the stack's other services can make that much longer.
 			return v.Fail(c.Name, fmt.Sprintf("%s; it has been idle for at least %s", moved.Message, cluster.RestTime))
-		case v.isIdle(t) && t.WantsToRun() && !t.Ended() && v.hadTimeToStart(s, cluster.IdleTime):
+		case readiness.IsIdle(v.snap, t) && t.WantsToRun() && !t.Ended() && v.hadTimeToStart(s, cluster.IdleTime):
 			cause := cmp.Or(t.Finding, &cluster.Finding{Message: "has not passed its health check"})
 			return v.Fail(c.Name, cause.Message+"; it has been idle for at least a minute")
-		case !isOverdue(t), !v.hasPassed(t.CreatedAt.Add(timeout)): // this revision may have raised the timeout
-		case t.Startup.IsUnconnected, t.HasListener(), v.listensElsewhere(t): // a port opens after the migrations
+		case !readiness.IsOverdue(t):
+		case !v.hasPassed(t.CreatedAt.Add(timeout)): // this revision may have raised the timeout
+		case t.Startup.IsUnconnected, t.HasListener(), readiness.ListensElsewhere(v.snap, t):
+			// A program opens its port after its migrations, so going back interrupts none.
 			return v.Fail(c.Name, t.Finding.Message)
 		default:
 			return failedBy(c.Name, t.Finding.Message) // going back would kill what may be migrating a database
@@ -90,21 +91,10 @@ func (v *View) findHopelessStart(c *cluster.ServiceChange) *Failure {
 	return nil
 }
 
-// isOverdue reports whether a task still runs, although its node has found it unready for too long.
-func isOverdue(t *cluster.Task) bool {
-	return t.Finding != nil && t.Finding.IsOverdue && t.WantsToRun() && !t.Ended()
-}
-
-// isIdle reports whether a task that is not ready has stopped working toward that. A task with an outbound connection
-// may be waiting for its migration, unless it has already opened its port in the wrong place.
-func (v *View) isIdle(t *cluster.Task) bool {
-	return t.Startup.IsIdle || (t.Startup.IsOnlyConnected && v.listensElsewhere(t))
-}
-
 // findMovedPort returns why clients cannot reach a task that has come to rest with its port in the wrong place, or nil.
 // Such a task would fail after a minute too, but by then the waiting connections have been refused.
 func (v *View) findMovedPort(c *cluster.ServiceChange, t *cluster.Task) *cluster.Finding {
-	if !v.restsOnOtherPort(t) {
+	if !readiness.RestsOnOtherPort(v.snap, t) {
 		return nil
 	}
 
@@ -141,27 +131,9 @@ func (v *View) waitsForItsClients(c *cluster.ServiceChange) bool {
 	if s.WantsEdge() || len(cluster.PublishedTargets(&s.Spec)) > 0 || cluster.HasHealthCheck(&s.Spec) {
 		return false
 	}
-	return slices.ContainsFunc(v.tasksOf(c.Name), v.restsOnOtherPort)
-}
-
-func (v *View) restsOnOtherPort(t *cluster.Task) bool {
-	return t.Startup.IsResting && isStarting(t) && v.listensElsewhere(t)
-}
-
-func isStarting(t *cluster.Task) bool {
-	return t.WantsToRun() && t.Status.State == swarm.TaskStateStarting
-}
-
-// listensElsewhere reports whether a task misses a port, and listens where the service's last ready task did not.
-func (v *View) listensElsewhere(t *cluster.Task) bool {
-	if t.Finding == nil || (t.Finding.Kind != cluster.FindingWrongPort && t.Finding.Kind != cluster.FindingLoopback) {
-		return false
-	}
-
-	// A port for metrics or a debugger opens before the migrations, but the last ready task had that port too.
-	tasks := slices.SortedFunc(v.snap.TasksByService(t.ServiceID), status.NewestFirst)
-	i := slices.IndexFunc(tasks, func(other *cluster.Task) bool { return !other.RunningAt.IsZero() })
-	return i >= 0 && t.HasNewListener(tasks[i])
+	return slices.ContainsFunc(v.tasksOf(c.Name), func(t *cluster.Task) bool {
+		return readiness.RestsOnOtherPort(v.snap, t)
+	})
 }
 
 // hadTimeToStart reports whether the stack's other services have been ready for so long that an idle task of this
@@ -171,8 +143,8 @@ func (v *View) hadTimeToStart(s *cluster.Service, wait time.Duration) bool {
 	return areReady && v.hasPassed(readyAt.Add(wait))
 }
 
-// findUnreachableTask returns the trouble with a changed service whose new task has started, but which its clients
-// cannot reach, or nil. A port that is merely idle is no trouble, since it may be unused on purpose.
+// findUnreachableTask returns the failure of a changed service whose new task has started, but which its clients cannot
+// reach, or nil. A port that is merely idle is no failure, since it may be unused on purpose.
 func (v *View) findUnreachableTask(c *cluster.ServiceChange) *Failure {
 	s := v.services[c.Name]
 	if s == nil || c.Spec == nil || c.Progress != cluster.ChangeMade {
@@ -181,8 +153,8 @@ func (v *View) findUnreachableTask(c *cluster.ServiceChange) *Failure {
 	return v.findUnreachableSince(s, v.rollout.StartedAt)
 }
 
-// FindNeverReached returns the trouble with a service that no client can reach, in a stack that has never been live.
-// Such a stack is not rolled back, so the task that has failed one revision still runs in the next.
+// FindNeverReached returns the failure of a service that no client can reach, in a stack that has never been live. Such
+// a stack is not rolled back, so the task that has failed one revision still runs in the next.
 func (v *View) FindNeverReached() *Failure {
 	if v.hasFallback {
 		return nil
@@ -196,14 +168,14 @@ func (v *View) FindNeverReached() *Failure {
 	return nil
 }
 
-// findUnreachableSince returns the trouble with a task, created since that time, which its clients cannot reach.
+// findUnreachableSince returns the failure of a task, created since that time, which its clients cannot reach.
 func (v *View) findUnreachableSince(s *cluster.Service, since time.Time) *Failure {
 	if !cluster.WaitsForPorts(s.Spec.Labels) {
 		return nil
 	}
 
 	for _, t := range v.tasksOf(s.Spec.Name) {
-		isAlive := isStarting(t) || status.IsRunning(v.snap, t)
+		isAlive := readiness.IsStarting(t) || status.IsRunning(v.snap, t)
 		if !t.Startup.HasMissedPorts || !isAlive || t.CreatedAt.Before(since) {
 			continue
 		}

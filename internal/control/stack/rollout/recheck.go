@@ -39,7 +39,7 @@ func ListHealthy(snap *store.Snapshot, stack *cluster.Stack) (names []string) {
 	for _, name := range r.Unchanged {
 		s := v.services[name]
 		isChecked := s != nil && cluster.IsComposeMode(s.Spec.Labels) && s.JobStatus == nil
-		// Only a service that is up falls asleep.
+		// A sleeping service counts as healthy, since only a service that is up falls asleep.
 		if isChecked && (v.verdicts[name].State == status.Up || intent.OfSleep(s).IsAboutSleep()) {
 			names = append(names, name)
 		}

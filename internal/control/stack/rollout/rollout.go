@@ -1,12 +1,12 @@
 // Package rollout decides how a stack comes to its latest revision. It only reads snapshots: package stack makes the
 // changes, with all the checks of a user's request. See docs/internals/design/rollouts.md.
 //
-//  1. A submission passes the check of package destructive, and becomes a [cluster.Rollout] with a change for each
-//     service that differs ([Order]).
+//  1. A submission passes the checks of its plan, and becomes a [cluster.Rollout] with a change for each service that
+//     differs ([Order]).
 //  2. The leader takes a [View] whenever the stack's services or tasks change. After the preparation and the checkpoint
-//     ([Activity]), it makes the [View.Moves] whose turn has come. A service that is not reached has nothing of the
-//     revision, so no restart can release it. A job whose dependency stalls goes ahead, or runs again ([View.Reruns]).
-//  3. A service with steps or canaries gets its template first ([Interim]). Packages hooks and service run them. It
+//     ([Activity]), it makes the [View.Moves] whose turn has come. A service keeps its old spec until its turn, so a
+//     restart cannot start the new code early. A job whose dependency stalls goes ahead, or runs again ([View.Reruns]).
+//  3. A service with hooks or canaries gets its template first ([Interim]). Packages hooks and service run them. It
 //     gets its ports, routes and replicas when they have passed.
 //  4. The services that did not change must still pass their health checks, and the routes must still answer
 //     ([View.TasksToRecheck]).
@@ -29,6 +29,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile/service"
+	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -51,7 +52,7 @@ type View struct {
 	isDormant bool
 }
 
-// NewView judges a stack's services. The stack need not have a rollout.
+// NewView returns the view of a stack, with a verdict on each of its services. The stack need not have a rollout.
 func NewView(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	v := &View{
 		snap:     snap,
@@ -120,7 +121,8 @@ func (v *View) recheckAt(at time.Time) {
 	}
 }
 
-// hasPassed reports whether a deadline has passed. If not, the leader looks again when it does.
+// hasPassed reports whether a deadline has passed. If not, it sets [View.ChangesAt], so that the leader takes a new
+// view at the deadline.
 func (v *View) hasPassed(deadline time.Time) bool {
 	if v.now.Before(deadline) {
 		v.recheckAt(deadline)
@@ -143,11 +145,11 @@ func (v *View) tasksOf(name string) []*cluster.Task {
 // Verdict returns the judgement of a service, which is zero if it does not exist.
 func (v *View) Verdict(name string) status.Verdict { return v.verdicts[name] }
 
-// Move is a change whose turn has come.
+// Move is the next write for one service's change. A change with hooks or canaries takes several moves.
 type Move struct {
 	*cluster.ServiceChange
 	To cluster.Progress
-	// IsGated means that the service stays held after its steps.
+	// IsGated means that the service goes on waiting after its hooks, until the earlier stages are done.
 	IsGated bool
 }
 
@@ -259,7 +261,7 @@ func (v *View) findTurn(c *cluster.ServiceChange) turn {
 	return turn{}
 }
 
-// isBusy reports whether the service's own steps or canaries are under way.
+// isBusy reports whether the service's own hooks or canaries are under way.
 func (v *View) isBusy(c *cluster.ServiceChange) bool {
 	s := v.services[c.Name]
 	switch {
@@ -271,7 +273,7 @@ func (v *View) isBusy(c *cluster.ServiceChange) bool {
 	return c.Progress == cluster.ChangeInCanary && s.AwaitsPromotion()
 }
 
-// findEarlierStage returns the steps or canaries of other services that keep a change from its replicas, or "".
+// findEarlierStage returns the migrations or canaries of other services that keep a change from its replicas, or "".
 func (v *View) findEarlierStage(c *cluster.ServiceChange) string {
 	isOwn := func(name string) bool { return name == c.Name }
 	migrations, canaries := v.listOpen()
@@ -285,7 +287,7 @@ func (v *View) findEarlierStage(c *cluster.ServiceChange) string {
 	return ""
 }
 
-// listOpen names the services whose steps have yet to succeed, and those whose canaries have yet to be promoted.
+// listOpen names the services whose migrations have yet to succeed, and those whose canaries have yet to be promoted.
 func (v *View) listOpen() (migrations, canaries []string) {
 	for _, c := range v.rollout.Changes {
 		if v.hasOpenMigrations(c) {
@@ -314,7 +316,7 @@ func (v *View) hasOpenCanaries(c *cluster.ServiceChange) bool {
 	return c.HasCanaries && (c.Progress != cluster.ChangeMade || s != nil && s.AwaitsPromotion() && s.Replicas() > 0)
 }
 
-// findEarlierMigration describes a step that began before the rollout and may still run, or returns "".
+// findEarlierMigration describes a migration that began before the rollout and may still run, or returns "".
 func (v *View) findEarlierMigration() string {
 	isEarlier := func(t *cluster.Task) bool {
 		return t.SpecVersion <= v.rollout.BaseIndex && t.DesiredState != swarm.TaskStateReady && v.snap.MayBeRunning(t)
@@ -387,7 +389,8 @@ func (v *View) IsMoving() bool {
 			isStoppingHook := s != nil && s.HookWait != nil && s.HookWait.Abandoned
 
 			// The undo does not replace a task that was unready before the rollout, so its update may never end.
-			isUpdating := v.verdicts[c.Name].State == status.Updating && !slices.ContainsFunc(v.tasksOf(c.Name), isOverdue)
+			isUpdating := v.verdicts[c.Name].State == status.Updating &&
+				!slices.ContainsFunc(v.tasksOf(c.Name), readiness.IsOverdue)
 			return waits || isStoppingHook || isUpdating
 		}
 		return v.isBusy(c) || c.Progress == cluster.ChangeMade && !v.hasFinished(c)

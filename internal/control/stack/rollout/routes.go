@@ -7,14 +7,14 @@ import (
 	"shoal.dev/shoal/internal/control/stack/readiness"
 )
 
-// findBrokenRoute returns the trouble with a service whose route has stopped answering in this rollout, or nil.
+// findBrokenRoute returns the failure of a service whose route has stopped answering in this rollout, or nil.
 func (v *View) findBrokenRoute() *Failure {
 	for _, check := range v.rollout.RouteChecks {
 		name, tasks := check.Service, v.tasksOf(check.Service)
 		c := v.changes[name]
 		isDue := v.rollout.Recheck != nil || (c != nil && c.Progress != cluster.ChangeWaits)
 
-		i := slices.IndexFunc(tasks, failsItsRoute)
+		i := slices.IndexFunc(tasks, readiness.FailsItsRoute)
 		if i < 0 || !isDue || len(check.After) == 0 {
 			continue
 		}
@@ -34,15 +34,10 @@ func (v *View) findBrokenRoute() *Failure {
 	return nil
 }
 
-// failsItsRoute reports whether a task's node has given up waiting for its answer.
-func failsItsRoute(t *cluster.Task) bool {
-	return isOverdue(t) && t.Finding.Kind == cluster.FindingRoute
-}
-
 // hasBrokenRunningRoute reports whether a task that was ready fails its route. Any change may be the cause, such as the
 // program behind a proxy, so none is known to work.
 func (v *View) hasBrokenRunningRoute() bool {
-	isBroken := func(t *cluster.Task) bool { return failsItsRoute(t) && !t.RunningAt.IsZero() }
+	isBroken := func(t *cluster.Task) bool { return readiness.FailsItsRoute(t) && !t.RunningAt.IsZero() }
 	return slices.ContainsFunc(v.rollout.RouteChecks, func(check *cluster.RouteCheck) bool {
 		return slices.ContainsFunc(v.tasksOf(check.Service), isBroken)
 	})

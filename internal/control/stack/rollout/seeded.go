@@ -15,8 +15,8 @@ import (
 // The services of one seeded volume have one copy of their code, so they go back together or stay together. If one must
 // stay, all do: the others' next tasks would bring the earlier code onto data that it may not read.
 
-// bindToStayingServices adds to bound the services that a plan takes back although they share a seeded volume with one
-// that stays. It maps their names to the explanation, and reports whether it has added any.
+// bindToStayingServices finds the services that a plan takes back although they share a seeded volume with a service
+// that stays. It adds their names to bound, each with an explanation, and reports whether it has added any.
 func (v *View) bindToStayingServices(plan UndoPlan, bound map[string]string) (hasAdded bool) {
 	for _, back := range plan.Changes {
 		s := v.services[back.Name]

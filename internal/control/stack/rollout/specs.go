@@ -16,9 +16,9 @@ func HasTemplate(s *cluster.Service, spec *swarm.ServiceSpec) bool {
 	return cluster.SameTemplateButForRestarts(&s.Spec, spec)
 }
 
-// SpecToRestore returns the spec to which a service returns if a revision that begins now fails, or nil if it has been
-// held since its creation. While hooks or canaries keep a template from the replicas, the service's ports, routes and
-// replica count are in force all the same, and somebody may have changed them since.
+// SpecToRestore returns the spec to which a service returns if a revision that begins now fails, or nil if it has
+// waited for its hooks since its creation. While hooks or canaries keep a template from the replicas, the service's
+// ports, routes and replica count are in force all the same, and somebody may have changed them since.
 func SpecToRestore(s *cluster.Service) *swarm.ServiceSpec {
 	if !s.KeepsPrevious() || s.PreviousSpec == nil {
 		return cluster.CloneSpec(s.SpecInForce())
@@ -33,7 +33,7 @@ func SpecToRestore(s *cluster.Service) *swarm.ServiceSpec {
 	return cluster.CloneSpec(&spec)
 }
 
-// Interim returns the spec of a service whose steps or canaries have yet to pass: that of the revision, with what the
+// Interim returns the spec of a service whose hooks or canaries have yet to pass: that of the revision, with what the
 // old tasks go on serving. Those are its ports, routes and replicas. old is nil for a new service.
 func Interim(spec, old *swarm.ServiceSpec) swarm.ServiceSpec {
 	out := *cluster.CloneSpec(spec)
@@ -102,4 +102,14 @@ func TaskCount(spec *swarm.ServiceSpec) *uint64 {
 		return mode.ReplicatedJob.TotalCompletions
 	}
 	return nil
+}
+
+// HasComposeMode reports whether a stack with these specs is in the mode "compose".
+func HasComposeMode(specs Specs) bool {
+	for _, spec := range specs {
+		if cluster.IsComposeMode(spec.Labels) {
+			return true
+		}
+	}
+	return false
 }

@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/depends"
+	"shoal.dev/shoal/internal/control/stack/readiness"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -22,8 +23,8 @@ import (
 // one that fails its health check or lacks a published port, and has stopped working toward that.
 
 const (
-	// longStall is how long a task must have been starting before a step that may be needless or do harm. For other
-	// steps it is enough that the task rests. Visitors wait for 30 seconds.
+	// longStall is how long a task must have been starting before the rollout does something that may be needless or
+	// harmful. For other actions it is enough that the task is idle. Visitors wait for 30 seconds.
 	longStall = 15 * time.Second
 	// silentStall is the same for a task without a listener. It ends before an idle task fails its revision.
 	silentStall = 40 * time.Second
@@ -46,7 +47,7 @@ func (v *View) findStall(s *cluster.Service) (last *stall) {
 		}
 
 		// A database that replays its log fails its check too, but is busy, or within its start_period.
-		if t.Finding == nil || !t.Startup.IsResting || !isStarting(t) || !t.MatchesService(s) {
+		if t.Finding == nil || !t.Startup.IsResting || !readiness.IsStarting(t) || !t.MatchesService(s) {
 			continue
 		}
 
@@ -72,7 +73,7 @@ func (v *View) awaitsPublishedPort(s *cluster.Service, t *cluster.Task) bool {
 	}
 
 	// A new version that listens in a new place has probably moved its port, which no job fixes.
-	return v.isGoingBack() || (len(t.AwaitedPorts) > 0 && !v.listensElsewhere(t))
+	return v.isGoingBack() || (len(t.AwaitedPorts) > 0 && !readiness.ListensElsewhere(v.snap, t))
 }
 
 func (v *View) isGoingBack() bool { return v.rollout.IsRollback || len(v.rollout.Undo) > 0 }
@@ -238,7 +239,7 @@ func (v *View) planRerun(s *cluster.Service, st *stall) *swarm.ServiceSpec {
 		return nil
 	}
 
-	// On the way back, the job may be a migration that meets newer tables, or a seed whose rows have been restored.
+	// In a rollback, the job may be a migration that meets newer tables, or a seed whose rows have been restored.
 	awaiters := v.listAwaiters(name)
 	isGoingBack := v.isGoingBack()
 	isRisky := isGoingBack && (len(awaiters) > 0 || v.rollout.Restore != nil)
@@ -266,8 +267,8 @@ func (v *View) hasFinishedBefore(name string, st *stall) bool {
 	return len(tasks) > 0 && !v.hasRunSince(name, st.since) && !slices.ContainsFunc(tasks, isOpen)
 }
 
-// hasDoneWithout reports whether the stalled service's last ready task became ready while the job did not run. The job
-// is then something like a seed, and the stall that of a bad release.
+// hasDoneWithout reports whether the stalled service's last ready task became ready without a run of the job. Then the
+// service does not need the job, and the stall is probably a bad release.
 func (v *View) hasDoneWithout(job string, st *stall) bool {
 	tasks := slices.SortedFunc(v.snap.TasksByService(st.task.ServiceID), status.NewestFirst)
 	i := slices.IndexFunc(tasks, func(t *cluster.Task) bool { return !t.RunningAt.IsZero() })

@@ -10,7 +10,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// findStop returns the trouble of a rollout that needs a service which a user has stopped meanwhile, or nil. Going on
+// findStop returns the failure of a rollout that needs a service which a user has stopped meanwhile, or nil. Going on
 // would start the service again, or call a revision live that does not run.
 func (v *View) findStop() *Failure {
 	for _, name := range slices.Sorted(maps.Keys(v.services)) {
@@ -27,13 +27,14 @@ func (v *View) findStop() *Failure {
 			reason += ", before any data was replaced"
 		}
 
-		// No service is at fault, so this one too gives up a template that it has only for its hooks or canaries.
+		// The failure names no service. That lets the rollout take the new template back from this service too, if only
+		// its hooks or canaries have run it.
 		return &Failure{State: cluster.RevisionSuperseded, Reason: reason}
 	}
 	return nil
 }
 
-// judgeAfterStop delays the trouble of a stop until the updates that are under way have ended, and returns the failure
+// judgeAfterStop delays the failure of a stop until the updates that are under way have ended, and returns the failure
 // of one of them instead. Otherwise the stop of a worker would leave a crashing site without its automatic rollback.
 func (v *View) judgeAfterStop(stop *Failure) *Failure {
 	if !v.isStaged() || !v.hasFallback {

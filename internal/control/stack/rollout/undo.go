@@ -63,7 +63,8 @@ func (v *View) Undo(t *Failure) UndoPlan {
 		return UndoPlan{}
 	}
 
-	// A service that stays with another may hold a third through a second volume.
+	// A service that must stay with another may keep a third from going back, through a second volume. So the plan is
+	// repeated until it is stable.
 	bound := map[string]string{}
 	plan := v.planUndo(t, bound)
 	for v.bindToStayingServices(plan, bound) {

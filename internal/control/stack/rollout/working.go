@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// Once the data has moved on, what works stays. The earlier version of a service may not fit migrated tables, and would
-// not show what visitors have written to another volume.
+// After a migration or a change of volumes, a failed revision does not take back its services that work. The earlier
+// version of a service may not fit migrated tables, and would not show what visitors have written to another volume.
 
 // How long after its change a service may take to show that it works. The time is short while the clients of the failed
 // service wait for the undo.
@@ -91,7 +91,7 @@ func (v *View) isServerWithNewCode(c *cluster.ServiceChange) bool {
 		v.stack.CompareProgramOf(c.ID, &c.Before.TaskTemplate, &c.Spec.TaskTemplate) == cluster.NewCode
 }
 
-// hasNotFailed reports whether a change has given a server or worker its new spec, and nothing speaks against that.
+// hasNotFailed reports whether a change has given a server or worker its new spec, and no failure of it has been seen.
 func (v *View) hasNotFailed(c *cluster.ServiceChange) bool {
 	if c.Spec == nil || c.Progress != cluster.ChangeMade || v.services[c.Name] == nil {
 		return false

@@ -45,13 +45,13 @@ func (v *View) BeginWriteCheck(t *Failure) *cluster.WriteCheck {
 	return check
 }
 
-// judgeChange returns the verdict on a changed service's way back to its spec from before the rollout.
+// judgeChange returns the verdict on a changed service's rollback to its spec from before the rollout.
 func (v *View) judgeChange(s *cluster.Service) datasafety.Verdict {
 	c := v.changes[s.Spec.Name]
 	return v.judgeData(c, c.Before)
 }
 
-// mayYetGoBack reports whether a write check can clear the way back for a changed service.
+// mayYetGoBack reports whether a write check could still allow the rollback of a changed service.
 func (v *View) mayYetGoBack(s *cluster.Service) bool {
 	if s.KeepsPrevious() || s.JobStatus != nil {
 		return false
@@ -154,18 +154,14 @@ func (v *View) listServices(ids []string) (services []*cluster.Service) {
 	return services
 }
 
-// checkingWrites changes no service, and ends with the failure that has begun it.
-type checkingWrites struct{ *View }
-
-func (checkingWrites) moves() []Move { return nil }
-
-func (a checkingWrites) failure() *Failure {
-	check := a.rollout.WriteCheck
-	t := a.findManualChange()
-	if t == nil && a.isAffectedByStop(check.Service) { // the stop of another service must not prevent its rollback
-		t = a.findStop()
+// findFailureAfterWriteCheck returns the failure that has begun the write check, once that is over, and else nil.
+func (v *View) findFailureAfterWriteCheck() *Failure {
+	check := v.rollout.WriteCheck
+	t := v.findManualChange()
+	if t == nil && v.isAffectedByStop(check.Service) { // the stop of another service must not prevent its rollback
+		t = v.findStop()
 	}
-	if t != nil || !a.isWriteCheckOver() {
+	if t != nil || !v.isWriteCheckOver() {
 		return t
 	}
 
@@ -177,11 +173,12 @@ func (a checkingWrites) failure() *Failure {
 	}
 }
 
-func (a checkingWrites) waitsFor(name string) string {
-	if s := a.services[name]; s == nil || !slices.Contains(a.rollout.WriteCheck.Services, s.ID) {
+// describeWriteCheckWait is [View.WaitsFor] during a write check.
+func (v *View) describeWriteCheckWait(name string) string {
+	if s := v.services[name]; s == nil || !slices.Contains(v.rollout.WriteCheck.Services, s.ID) {
 		return ""
 	}
-	if a.isReturningData(a.services[name]) {
+	if v.isReturningData(v.services[name]) {
 		return "its data from before the release"
 	}
 	return "a check of its volumes, before the rollback"

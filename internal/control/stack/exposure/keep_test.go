@@ -1,0 +1,76 @@
+package exposure
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+)
+
+// specOfWords builds a spec from words such as 8080:80 and label=value.
+func specOfWords(words string) *swarm.ServiceSpec {
+	spec := &swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{}}
+	spec.Labels = map[string]string{}
+	for word := range strings.FieldsSeq(words) {
+		port := swarm.PortConfig{Protocol: "tcp"}
+		if _, err := fmt.Sscanf(word, "%d:%d", &port.PublishedPort, &port.TargetPort); err == nil {
+			spec.EndpointSpec.Ports = append(spec.EndpointSpec.Ports, port)
+			continue
+		}
+
+		key, value, _ := strings.Cut(word, "=")
+		spec.Labels[key] = value
+	}
+	return spec
+}
+
+func TestAutomaticRollbackOpensNothing(t *testing.T) {
+	const (
+		office   = " shoal.publish.from=192.0.2.0/24"
+		desk     = " shoal.publish.from=192.0.2.7"
+		loopback = " shoal.publish.address.81=127.0.0.1"
+		site     = "traefik.http.routers.r.rule=Host(`a.test`) traefik.http.services.s.loadbalancer.server.port="
+		uses     = " traefik.http.routers.r.middlewares="
+		allows   = uses + "m traefik.http.middlewares.m.ipallowlist.sourcerange="
+	)
+
+	for _, c := range []struct{ name, back, current, want string }{
+		{"no restriction", "80:80", "81:81", "80:80"},
+		{"a new allowlist", "80:80", "80:81" + office, "80:80" + office},
+		{"a narrower allowlist", "80:80" + office, "80:80" + desk, "80:80" + desk},
+		{"a wider allowlist", "80:80" + desk, "80:80" + office, "80:80" + desk},
+		{"a removed allowlist", "80:80" + desk, "80:80", "80:80" + desk},
+		{"a new bind address", "81:80", "81:80" + loopback, "81:80" + loopback},
+		{"a port that moved to loopback", "80:80", "81:80" + loopback, "81:80" + loopback},
+		{"another target, and a closed port", "80:82 90:90", "80:83" + office, "80:82" + office},
+		{"a further, private port", "80:80", "80:80 81:81" + loopback, "80:80"},
+		{"new egress", "", "shoal.egress=public", "shoal.egress=public"},
+		{"wider egress", "shoal.egress=none", "shoal.egress=public", "shoal.egress=none"},
+		{"a route's new allowlist", site + "80", site + "81" + allows + "10.0.0.1", site + "80" + allows + "10.0.0.1"},
+		{"its changed value", site + "80" + allows + "::1", site + "80" + allows + "::2", site + "80" + allows + "::2"},
+		{"its removal", site + "80" + allows + "::1", site + "80", site + "80" + allows + "::1"},
+		{"a login from elsewhere", "shoal.http=a.test", site + "80" + uses + "sso", site + "80" + uses + "sso"},
+		{"compression", site + "80", site + "80" + uses + "m traefik.http.middlewares.m.compress=true", site + "80"},
+	} {
+		got, want := specOfWords(c.back), specOfWords(c.want)
+		kept := KeepRestrictions(got, specOfWords(c.current))
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v %v, want %s", c.name, got.EndpointSpec.Ports, got.Labels, c.want)
+		}
+		if hasChanged := c.want != c.back; hasChanged != (len(kept) > 0) {
+			t.Errorf("%s: got the names %q, want some only if the spec has changed", c.name, kept)
+		}
+	}
+}
+
+func TestPortClosedByHandLosesItsAllowlist(t *testing.T) {
+	const both = "80:80 81:81 shoal.publish.from.80=private shoal.publish.from.81=private"
+	got, want := specOfWords(both), specOfWords("80:80 shoal.publish.from.80=private")
+
+	KeepClosed(got, specOfWords(both), want)
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v %v, want only port 80 and its allowlist", got.EndpointSpec.Ports, got.Labels)
+	}
+}
