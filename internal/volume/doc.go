@@ -1,5 +1,5 @@
-// Package volume has no code. Its wing lets a named volume follow its tasks from node to node, and keeps copies and
-// backups of it. The wing has four packages:
+// Package volume has no code. Its layer lets a named volume follow its tasks from node to node, and keeps copies and
+// backups of it. The layer has four packages:
 //
 //	homes     on managers: works out from the records where data is, and where a task may go
 //	keeper    on every node: makes the disk agree with the records; its doc has the protocol, so begin there

@@ -1,7 +1,7 @@
 // Package httproute describes, as data, what the swarm's HTTP proxy serves. It is pure, and shared by managers, agents
 // and the program shoal-edge.
 //
-// The data flows in this order: labels reads one service's labels; in the wing edge, routes combines all services into
+// The data flows in this order: labels reads one service's labels; in the layer edge, routes combines all services into
 // a [Config], process hands it to shoal-edge, and proxy serves it. Package acme orders the certificates.
 package httproute
 

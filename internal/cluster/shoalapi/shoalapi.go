@@ -2,7 +2,7 @@
 // messages. The daemon, the client and the console share it. docs/reference/api.md describes the routes, and package
 // httpapi serves them.
 //
-// It holds no logic. It lies in this wing because package control builds some of the messages. Messages that are made
+// It holds no logic. It lies in this layer because package control builds some of the messages. Messages that are made
 // of records are in package cluster; those of log search, metrics and host checks in logquery, usage and doctor.
 //
 // Clients and managers of other versions use these too: add paths and fields, and never change or remove one.
