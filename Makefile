@@ -1,12 +1,35 @@
-# Every way to build, test and try Shoal. CI calls these targets and nothing else.
+# Every way to build, test and try Shoal. CI calls these targets and nothing else. make help prints this:
+#:Try it, as root
+#:  quickstart     three hosts with a site and the console, on 127.0.0.1
+#:  lab            hosts without a swarm: NODES=5
+#:  shell          a shell on a host: NODE=2; 0 is the client outside
+#:  down           remove everything of the lab
+#:Test
+#:  quick          vet, and the tests that need no root; cached
+#:  lint           format, vet, staticcheck, revive, tsc, vulnerabilities
+#:Test as root; RUN=TestEdge picks tests, and V=1 prints their logs
+#:  test           the main path of every feature
+#:  test-ci        what CI adds: the race detector, other clients, rarer paths
+#:  test-long      every test at its full size; SHARD=chaos picks a part
+#:  test-affected  the long tests that your changes can affect
+#:Build and measure
+#:  build          the programs, optimized, into bin/
+#:  client         your client with the daemon, into bin/client
+#:  packages       .deb, .rpm and archives, into dist/out
+#:  install        programs, manuals and the systemd unit, onto this machine
+#:  bench          the figures of bench/README.md, as root
+#:  clean          remove what was built
+#:
+#:make help-all lists the rarer targets too.
 
 NODES   ?= 3
 NODE    ?= 1
-DURATION ?= 1h
+DURATION ?=
 FIRST   ?= $(shell date +%s)
 SEED    ?=
 SEEDS   ?= 500
 RUN     ?=
+V       ?=
 LABS    ?= 0
 SHARD   ?=
 LIMIT   ?= 45m
@@ -82,7 +105,7 @@ LDFLAGS = -s -w -X shoal.dev/shoal/internal/lib/release.version=$(VERSION) \
 LAB     = bin/lab
 CRUN    = sh lab/with-crun.sh
 
-TESTRUN = CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/testrun
+TESTRUN = CGO_ENABLED=0 go run -trimpath -buildvcs=false ./lab/cmd/testrun $(if $(V),-v)
 WEB     = internal/api/console/web
 
 # Debian puts the network tools outside a normal user's PATH, and sudo drops Go's usual place from it.
@@ -96,7 +119,10 @@ PREFIX  ?= /usr/local
 .PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
 
 help:
-	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-12s %s\n", $$1, $$2 }' \
+	@sed -n 's/^#://p' Makefile
+
+help-all:
+	@awk -F ':.*## ' '/^##@ / { print "\n" substr($$0, 5) } /^[a-z-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' \
 		$(MAKEFILE_LIST)
 
 root:
@@ -171,78 +197,50 @@ test: test-tools ## the main path of every feature; RUN=TestEdge picks one
 	@$(CRUN) env $(TESTRUN) -speed test -labs $(LABS) -run '$(value RUN)'
 
 test-ci: ci-tools ## what CI adds: the race detector, all foreign clients and the rarer paths
-	@$(CRUN) env SHOAL_WALK=share $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
+	@$(CRUN) env SHOAL_TEST_SIZE=ci $(TESTRUN) -speed test-ci -labs $(LABS) -run '$(value RUN)'
 
 # The release before, from which the long tests upgrade a running swarm.
 PREVIOUS_VERSION = 0.7.0
 PREVIOUS_COMMIT  = 2e60fa40
 
 # Every test at its full size. A stopped run resumes on the same commit.
-FULL_SIZE  = SHOAL_CHAOS=10m SHOAL_CHURN=10m SHOAL_UPDATES=50 SHOAL_VOLUMES=50,16,4 SHOAL_NETWORKS=200 SHOAL_FLOOD=1
-FULL_SIZE += SHOAL_EDGE_FULL=1 SHOAL_AWS_FULL=1 SHOAL_BROWSER_FULL=1 SHOAL_SITES=1 SHOAL_FROM_SOURCE=1 SHOAL_WORDPRESS=3
-FULL_SIZE += SHOAL_YEAR_DEPLOYS=$(DEPLOYS) SHOAL_YEAR_ROUNDS=$(ROUNDS) SHOAL_PATRONI_CUTS=20
-FULL_SIZE += SHOAL_EVERY_PAIR=1 SHOAL_FAILOVERS=20 SHOAL_CHECKPOINT_FILES='5000 50000' SHOAL_NAPS=1000 SHOAL_GUESTBOOKS=50
-FULL_SIZE += SHOAL_CLOUD_FULL=1 SHOAL_MUTANTS=. SHOAL_PROJECTS=1 SHOAL_PREVIOUS=$(CURDIR)/bin/previous
-FULL_SIZE += SHOAL_PICTURE=$(CURDIR)/bin/up.svg SHOAL_PICTURES=$(CURDIR)/bin/pictures SHOAL_STORM=1 SHOAL_TIMED=1
-FULL_SIZE += SHOAL_WALK=all SHOAL_SEED=$(FIRST)
+FULL_SIZE   = SHOAL_TEST_SIZE=full SHOAL_SEED=$(or $(SEED),$(FIRST)) SHOAL_DURATION=$(DURATION)
+LONG_PATHS  = SHOAL_PREVIOUS=$(CURDIR)/bin/previous SHOAL_PICTURE=$(CURDIR)/bin/up.svg
+LONG_PATHS += SHOAL_PICTURES=$(CURDIR)/bin/pictures
 
 test-long: export GOTOOLCHAIN = $(RELEASE_GO)
 test-long: ci-tools shoal-cloud bin/moto bin/software/.made-long bin/seaweedfs bin/gitea bin/traefik bin/mongodb bin/docker-testing bin/previous bin/old-nft bin/selinux bin/rclone bin/restic-rest-server ## every test at its full size; SHARD=chaos or RUN=TestChurn picks some
 	@mkdir -p bin/pictures
-	@$(CRUN) env $(FULL_SIZE) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' -since '$(SINCE)' \
-		-shard '$(SHARD)' -limit '$(LIMIT)'
+	@$(CRUN) env $(FULL_SIZE) $(LONG_PATHS) $(TESTRUN) -speed test-long -labs $(LABS) -run '$(value RUN)' \
+		-since '$(SINCE)' -shard '$(SHARD)' -limit '$(LIMIT)'
 
 test-affected: ## the long tests that your changes can affect: SINCE=origin/main
 	@$(MAKE) --no-print-directory test-long SINCE='$(or $(SINCE),origin/main)'
 
-##@ Long tests, with their figures
+##@ Tests apart from test-long, and two whose figures the manual quotes
 
-chaos churn updates volumes flood edge aws sites networks browser: export SHOAL_TIMED = 1
-
-chaos: prereqs build images software ## random faults under load, then in releases: DURATION=1h each, SEED=number
-	SHOAL_REQUIRE_LAB=1 SHOAL_CHAOS=$(DURATION) SHOAL_CHAOS_SEED=$(SEED) go test ./lab -run '$(or $(value RUN),TestChaos)' -count=1 -v -timeout 0
-
-churn: prereqs build images ## 100 tasks in and out, and nothing may grow: DURATION=1h
-	SHOAL_REQUIRE_LAB=1 SHOAL_CHURN=$(DURATION) $(CRUN) go test ./lab -run 'TestChurn$$' -count=1 -v -timeout 0
-
-updates: prereqs build images ## fifty rolling updates under load; no request may fail
-	SHOAL_REQUIRE_LAB=1 SHOAL_UPDATES=50 $(CRUN) go test ./lab -run 'TestUpdatesLoseNothing$$' -count=1 -v -timeout 20m
+LONG_LAB = SHOAL_REQUIRE_LAB=1 $(FULL_SIZE) CGO_ENABLED=0 $(CRUN) go test -trimpath -count=1 -v -timeout 0
 
 projects: prereqs bin/docker build images bin/software/.made-long clients ## five ordinary projects, beside Compose: RUN=shoal/node picks some
-	SHOAL_REQUIRE_LAB=1 SHOAL_PROJECTS=1 $(CRUN) go test ./lab -run 'TestOrdinaryProjects/$(value RUN)' -count=1 -v -timeout 0
+	$(LONG_LAB) ./lab -run 'TestOrdinaryProjects/$(value RUN)'
 
-hosts: hosts-lab hosts-emulated ## one story on a table of hosts, in the lab and in an emulator
+year-count: prereqs build images ## 300 deploys to one small server, on which nothing may grow
+	$(LONG_LAB) ./lab -exec '$(CURDIR)/$(LAB) apart' -run TestYearByCount
 
-hosts-lab: prereqs bin/sshd build images
-	SHOAL_REQUIRE_LAB=1 $(CRUN) go test ./lab -run '$(or $(value RUN),TestHost(s|InAUser.*|With.*)$$)' -count=1 -v -timeout 30m
+DAYS ?= 730
 
-hosts-emulated: root prereqs build images
+year-time: ## two simulated years of one server: DAYS=730
+	GOGC=400 CGO_ENABLED=0 go test -trimpath ./test/sim/swarm -run TestYearByTime -count=1 -v -timeout 0 -swarm.days=$(DAYS)
+
+aws-template: bin/cfn/node_modules ## AWS's own validator on dist/aws.yaml
+	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
+
+hosts-emulated: root prereqs build images ## one story on each kind of host, in an emulator: ROW=arm64 picks one
 	@$(MAKE) --no-print-directory compile programs TARGETS='linux/amd64 linux/arm64'
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 qemu-system-aarch64:qemu-system-arm debootstrap:debootstrap depmod:kmod
 	@sh lab/debian/run.sh hosts$(ROW:%=/%)
 
-mutations: prereqs build images bin/software/.made-long ## deploy each mistake in five projects: RUN='wordpress.*image' picks some
-	SHOAL_REQUIRE_LAB=1 SHOAL_MUTANTS='$(or $(value RUN),.)' $(CRUN) go test ./lab -run 'TestMutations$$' -count=1 -v -timeout 0
-
-volumes: prereqs bin/postgres build images ## SQLite and PostgreSQL through 50 moves and 20 lost nodes
-	SHOAL_REQUIRE_LAB=1 SHOAL_VOLUMES=50,16,4 go test ./lab -run 'Test(Databases|Moves)Survive' -count=1 -v -timeout 60m
-
-flood: prereqs build images ## a task logs 3 GB, and must push out no other logs
-	SHOAL_REQUIRE_LAB=1 SHOAL_FLOOD=1 go test ./lab -run 'TestLogFlood$$' -count=1 -v -timeout 20m
-
-edge: prereqs build images ## updates, upgrades and overload of the edge
-	SHOAL_REQUIRE_LAB=1 SHOAL_EDGE_FULL=1 go test ./internal/edge/proxy ./cmd/shoal-edge ./lab -p 1 \
-		-run 'TestEdge$$|TestLargeUpload|PortPasses|TestBusyTask|MemoryCap' -count=1 -v -timeout 30m
-
-aws: prereqs bin/cfn/node_modules build images ## dist/aws.yaml: AWS's validator (Node 20), and its machines
-	NODE_PATH=bin/cfn/node_modules node lab/awstest/template.test.js
-	SHOAL_REQUIRE_LAB=1 SHOAL_AWS_FULL=1 go test ./lab -run TestAWS -count=1 -v -timeout 30m
-
-cloud: prereqs bin/sshd bin/moto build shoal-cloud images software ## shoal cloud against mocks and moto, with a fault at every call
-	SHOAL_REQUIRE_LAB=1 SHOAL_CLOUD_FULL=1 CGO_ENABLED=0 $(CRUN) go test -trimpath ./cmd/shoal-cloud ./lab -p 1 \
-		-run 'TestContract|TestMoto|TestCloud(On|In)' -count=1 -v -timeout 90m
-
-cloud-smoke: ## the same story on YOUR ACCOUNT, which bills it: PROVIDER=hetzner LARGER=TYPE
+cloud-smoke: ## shoal cloud on YOUR ACCOUNT, which bills it: PROVIDER=hetzner LARGER=TYPE
 	@[ -x bin/client/shoal-cloud ] || { echo "First run: make client" >&2; exit 1; }
 	@PATH="$(CURDIR)/bin/client:$$PATH" \
 		RECORDING="$(or $(RECORDING),bin/cloud-$(PROVIDER)-$$(date +%Y%m%d-%H%M%S).jsonl)" sh lab/cloud-smoke.sh
@@ -252,34 +250,6 @@ cloud-replay: toolchain ## where the mocks differ from a run of cloud-smoke: REC
 	SHOAL_CLOUD_REPLAY="$$(realpath "$(RECORDING)")" CGO_ENABLED=0 go test -trimpath ./cmd/shoal-cloud \
 		-run 'TestReplay$$' -count=1 -v
 
-sites: prereqs bin/bind9 build images ## two swarms behind one name, cut off; a floating address
-	SHOAL_REQUIRE_LAB=1 SHOAL_SITES=1 go test ./lab -run 'TestSites(Under|During)|TestFloatingAddress' -count=1 -v -timeout 30m
-
-networks: prereqs build images ## 200 networks with 500 services, each on two of them
-	SHOAL_REQUIRE_LAB=1 SHOAL_NETWORKS=200 go test ./lab -run 'TestManyNetworks$$' -count=1 -v -timeout 40m
-
-browser: prereqs web-tools build images ## the console on every screen, by mouse and by keyboard
-	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./$(WEB)/... -count=1 -v -timeout 30m
-	SHOAL_REQUIRE_LAB=1 SHOAL_BROWSER_FULL=1 go test ./lab -run TestConsoleStories -count=1 -v -timeout 30m
-
-DEPLOYS ?= 300
-DAYS    ?= 730
-ROUNDS  ?= 5
-
-year: year-count year-time year-events ## two years on one small server: DEPLOYS=300 DAYS=730 ROUNDS=5
-
-# Each lab runs apart, so that make -j3 year can run the parts side by side.
-YEAR_LAB = SHOAL_REQUIRE_LAB=1 CGO_ENABLED=0 $(CRUN) go test -trimpath ./lab -exec '$(CURDIR)/$(LAB) apart' -count=1 -v -timeout 0
-
-year-count: prereqs build images
-	SHOAL_YEAR_DEPLOYS=$(DEPLOYS) $(YEAR_LAB) -run TestYearByCount
-
-year-time:
-	GOGC=400 CGO_ENABLED=0 go test -trimpath ./test/sim/swarm -run TestYearByTime -count=1 -v -timeout 0 -swarm.days=$(DAYS)
-
-year-events: prereqs build images
-	SHOAL_YEAR_ROUNDS=$(ROUNDS) $(YEAR_LAB) -run 'TestYearByEvent/$(if $(value RUN),($(value RUN)))'
-
 # Without the mark of uncommitted files, a new case in the clone leaves the programs as they are, and a run can resume.
 twin: VERSION = $(firstword $(subst +, ,$(shell sh dist/version.sh)))
 twin: twin-tools bin/docker-testing bin/compose5 ## Shoal beside Docker: SEEDS=500 FIRST=number, SEED=number, or CASE=file
@@ -287,7 +257,7 @@ twin: twin-tools bin/docker-testing bin/compose5 ## Shoal beside Docker: SEEDS=5
 		$(or $(CASE),$(if $(SEED),-first $(SEED),-first $(FIRST) -count $(SEEDS)))
 
 soak: ## fresh seeds of the simulated swarm: DURATION=1h FIRST=number
-	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(DURATION) -swarm.first=$(FIRST)
+	GOGC=400 go test ./test/sim/swarm -run 'TestSwarm$$' -timeout 0 -swarm.soak=$(or $(DURATION),1h) -swarm.first=$(FIRST)
 
 soak-stacks: ## fresh random histories of a stack: SEEDS=500 FIRST=number
 	SHOAL_SEED=$(FIRST) CGO_ENABLED=0 go test -trimpath ./cmd/shoal -run TestRandomHistories -timeout 0 \
@@ -297,9 +267,6 @@ debian: prereqs build host-programs bin/nfpm images software ## real systems, in
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap
 	@$(GOBUILD) -o bin/ ./dist/site/mksite
 	@sh lab/debian/run.sh $(or $(RUN),machines features takeover year)
-
-from-source: ## go install of a release, and go build in a clone
-	SHOAL_FROM_SOURCE=1 go test ./dist/pack -run TestInstallFromSource -count=1 -timeout 30m
 
 ##@ Measure and record
 

@@ -156,12 +156,13 @@ var limits = []limit{
 	{"docs/generate", []string{"internal/api/httpapi", "internal/api/httpapi/openapi", "internal/cluster"}},
 	{"test/need", nil},
 	{"test/seed", nil},
+	{"test/testsize", nil},
 	{"test/exposure", nil}, // its oracle shares no code with the product
 	{"test/mounttest", []string{"test/need"}},
 	{"test/firewalls", []string{"test/need"}},
 
 	// Black-box tests and benchmarks import no internals, except those that measure one part alone.
-	{"lab/...", []string{"lab/...", "test/need"}},
+	{"lab/...", []string{"lab/...", "test/need", "test/testsize"}},
 	{"bench/scale", []string{"bench", "internal/*"}},
 	{"bench/cmd/edge", []string{"bench", "internal/*"}},
 	{"bench/copy", []string{"internal/volume/treecopy"}},

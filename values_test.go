@@ -12,6 +12,7 @@ func TestDurationsAreReadByOneCode(t *testing.T) {
 	foreign := []string{
 		"internal/lib/timespec", "internal/engine/*", "internal/cluster/httproute/labels", "internal/volume/restic",
 		"internal/api/httpapi", "internal/node/config", "cmd/containerd-shim-shoal-v1", "lab/*", "bench/*",
+		"test/testsize",
 	}
 
 	ownReading := regexp.MustCompile(`time\.ParseDuration\(|Flags\(\)\.Duration\(|\.DurationVarP?\(`)

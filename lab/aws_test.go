@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/lab/awstest"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // awsTimeout limits each wait. It is shorter than a group's notice, so a retirement that only times out fails.
@@ -57,12 +58,6 @@ func (tl *testLab) listenForMock() (listener net.Listener) {
 		return err
 	}))
 	return listener
-}
-
-func requireLongAWSTests(t *testing.T) {
-	if os.Getenv("SHOAL_AWS_FULL") == "" {
-		t.Skip("make aws runs this")
-	}
 }
 
 func (al awsLab) must(err error) {
@@ -234,7 +229,7 @@ func TestAWS(t *testing.T) {
 }
 
 func TestAWSReplacements(t *testing.T) {
-	requireLongAWSTests(t)
+	testsize.RequireFull(t)
 	al := newAWSLab(t, 7)
 	al.launch("worker", 4)
 	al.awaitOutput(4, "waiting for the first manager", "info", "--format", "{{.Warnings}}")
@@ -317,7 +312,7 @@ func (al awsLab) checkVolumeSurvivesScaleIn(staying, home int) {
 }
 
 func TestAWSFiftyRaces(t *testing.T) {
-	requireLongAWSTests(t)
+	testsize.RequireFull(t)
 	al := newAWSLab(t, 3)
 	al.raceManagers()
 

@@ -1,7 +1,6 @@
 package lab_test
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -10,13 +9,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/test/need"
+	"shoal.dev/shoal/test/testsize"
 )
 
 const pgbench = "/usr/lib/postgresql/15/bin/pgbench"
@@ -45,12 +44,12 @@ var proposedFreeze = regexp.MustCompile(`volume\s+update\s+--freeze\s+(\w+)`)
 type busyLab struct{ *testLab }
 
 // TestABusyDatabaseStaysProtected backs up PostgreSQL and takes its checkpoint under pgbench, on ext4 with 1 GB of
-// memory. It raises --freeze only as Shoal proposes. SHOAL_DATABASE_MB sets the size; 5000 needs 16 GB of disk.
+// memory. It raises --freeze only as Shoal proposes. SHOAL_DATA_MB sets the size; 5000 needs 16 GB of disk.
 func TestABusyDatabaseStaysProtected(t *testing.T) {
 	need.Programs(t, "restic")
-	megabytes, err := strconv.ParseInt(cmp.Or(os.Getenv("SHOAL_DATABASE_MB"), "150"), 10, 64)
-	if err != nil || megabytes < 15 {
-		t.Fatalf("SHOAL_DATABASE_MB must be a number from 15 up: got %d, %v", megabytes, err)
+	megabytes := int64(testsize.Megabytes(t, 150))
+	if megabytes < 15 {
+		t.Fatalf("SHOAL_DATA_MB is %d, want at least 15", megabytes)
 	}
 
 	server := &lab.SmallServer{Disk: (megabytes*12/5 + 3000) << 20, Inodes: 1 << 17}

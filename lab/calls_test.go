@@ -14,6 +14,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // calledShop has a site that stays awake, and three Redis servers that sleep: behind a VIP, behind round-robin DNS, and
@@ -174,7 +175,7 @@ func (sl sleepLab) checkCallsWake() {
 
 	// Each order of magnitude up to half a second is equally likely, and so is each step of falling asleep.
 	rng := rand.New(rand.NewPCG(1, 0))
-	for i := range readCount(sl.t, "SHOAL_NAPS", 4*len(redisNames)) {
+	for i := range testsize.Choose(4*len(redisNames), 1000) {
 		sl.beginSleep()
 		<-time.After(time.Duration(rng.Int64N(int64(time.Millisecond << rng.IntN(10)))))
 		sl.check(sl.ping(redisNames[i%len(redisNames)]))

@@ -10,7 +10,6 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +17,8 @@ import (
 	diff "github.com/google/go-cmp/cmp"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/seed"
+	"shoal.dev/shoal/test/testsize"
 )
 
 const (
@@ -49,7 +50,7 @@ type chaos struct {
 // TestChaos injects faults into a swarm of five managers and five workers while clients write through every manager.
 // No acknowledged write may be lost or applied twice.
 //
-// By default each fault runs once. SHOAL_CHAOS=10m runs random faults for that long, seeded by SHOAL_CHAOS_SEED and
+// By default each fault runs once. At full size, random faults run for SHOAL_DURATION, seeded by SHOAL_SEED and
 // filtered by SHOAL_CHAOS_ONLY; see docs/internals/chaos.md.
 func TestChaos(t *testing.T) {
 	tl := newTestLab(t, chaosNodes)
@@ -85,25 +86,13 @@ func TestChaos(t *testing.T) {
 
 // readChaosSettings returns the length of a random run and its seeded source, or 0 and a fixed source.
 func readChaosSettings(t *testing.T) (time.Duration, *rand.Rand) {
-	if os.Getenv("SHOAL_CHAOS") == "" {
+	if !testsize.IsFull() {
 		return 0, rand.New(rand.NewPCG(1, 1))
 	}
 
-	d, err := time.ParseDuration(os.Getenv("SHOAL_CHAOS"))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("SHOAL_CHAOS_SEED"); s != "" {
-		seed, err = strconv.ParseUint(s, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	fmt.Printf("chaos: %s with SHOAL_CHAOS_SEED=%d\n", d, seed)
-	return d, rand.New(rand.NewPCG(seed, seed))
+	d, first := testsize.Duration(t), seed.First(t)
+	fmt.Printf("chaos: %s with SHOAL_SEED=%d\n", d, first)
+	return d, rand.New(rand.NewPCG(first, first))
 }
 
 // runRandomFaults injects random faults for the given duration, or until a violation is found.
@@ -170,7 +159,7 @@ func (c *chaos) runFault(f fault, hold time.Duration) {
 	line := fmt.Sprintf("%s for %s: %d writes meanwhile; healed %s after its end",
 		f.name, hold, during, time.Since(healing).Round(10*time.Millisecond))
 	c.t.Log(line)
-	if os.Getenv("SHOAL_CHAOS") != "" {
+	if testsize.IsFull() {
 		fmt.Printf("chaos: at %s %s\n", began.Format(time.TimeOnly), line)
 	}
 }

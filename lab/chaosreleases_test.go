@@ -26,7 +26,7 @@ type releaseChaos struct {
 // TestChaosOfReleases releases a web service, a worker and a job on PostgreSQL in each way that can go wrong. The stack
 // must end on one release each time, no code may run before its migration, and no confirmed row may be lost.
 //
-// Each step runs once. With SHOAL_CHAOS, random ones follow until that time is over.
+// Each step runs once. At full size, random ones follow until SHOAL_DURATION is over.
 func TestChaosOfReleases(t *testing.T) {
 	tl := newTestLab(t, releaseHosts)
 	tl.needSoftware()

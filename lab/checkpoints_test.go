@@ -1,22 +1,24 @@
 package lab_test
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"shoal.dev/shoal/test/testsize"
 )
 
 const neighborSite = "neighbor.example.test"
 
 // TestUndoBadRelease takes the guestbook back after a migration that drops a column, while another stack fails no
-// request. SHOAL_CHECKPOINT_MB adds a file of that size to the database's volume, for the times in the log.
+// request. SHOAL_DATA_MB adds a file of that size to the database's volume, for the times in the log.
 func TestUndoBadRelease(t *testing.T) {
 	pl := newPreviewLab(t, 1)
 	pl.waitPage(edgeSite, guestSecret)
@@ -32,7 +34,7 @@ func TestUndoBadRelease(t *testing.T) {
 	}
 
 	pl.underGuests("a release with a checkpoint", func() {
-		pl.timePlainCopy(cmp.Or(os.Getenv("SHOAL_CHECKPOINT_MB"), "1")) // under the same load as the checkpoint
+		pl.timePlainCopy(strconv.Itoa(testsize.Megabytes(t, 1))) // under the same load as the checkpoint
 		pl.commit("cafe", "Add a column", map[string]string{"migrations/2.sql": "alter table entries add mood text;"})
 		expect("the deploy", pl.mustDeploy(""), "Checkpoint of cafe_data before the migration")
 	})

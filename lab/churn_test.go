@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal.dev/shoal/test/testsize"
 )
 
 const (
@@ -23,17 +25,11 @@ const (
 	spareDescriptors = 8
 )
 
-// TestChurn starts and removes tasks for the time in SHOAL_CHURN, half of it with each runtime. A steady service with
+// TestChurn starts and removes tasks for SHOAL_DURATION, half of it with each runtime. A steady service with
 // health checks keeps some shims alive throughout. Neither they nor the daemon may gather descriptors or memory.
 func TestChurn(t *testing.T) {
-	if os.Getenv("SHOAL_CHURN") == "" {
-		t.Skip("run it with make churn")
-	}
-
-	duration, err := time.ParseDuration(os.Getenv("SHOAL_CHURN"))
-	if err != nil {
-		t.Fatalf("SHOAL_CHURN: %v", err)
-	}
+	testsize.RequireFull(t)
+	duration := testsize.Duration(t)
 
 	for _, runtime := range []string{"runc", "crun"} {
 		t.Run(runtime, func(t *testing.T) {

@@ -24,6 +24,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 const (
@@ -108,9 +109,6 @@ func (el edgeLab) waitSite(n int, host string) (serial string) {
 	return serial
 }
 
-// edgeIsFull reports whether `make edge` runs the test.
-func edgeIsFull() bool { return os.Getenv("SHOAL_EDGE_FULL") != "" }
-
 // edgeClient is one way to send requests to a host.
 type edgeClient struct {
 	transport *http.Transport
@@ -135,7 +133,7 @@ func sendRequests(ctx context.Context, clients []edgeClient, send func(edgeClien
 	var requests errgroup.Group
 	requests.SetLimit(len(clients))
 	pace := rate.NewLimiter(edgeRate, 1)
-	if edgeIsFull() {
+	if testsize.IsFull() {
 		requests.SetLimit(maxEdgeRequests)
 		pace.SetBurst(edgeRate)
 	}
@@ -166,7 +164,7 @@ func (el edgeLab) underRequests(what string, hosts []int, hostLost bool, do func
 	if hostLost {
 		for i := range clients {
 			clients[i].transport.MaxConnsPerHost = 0
-			clients[i].withBody = clients[i].withBody && edgeIsFull() // the 502 takes a while
+			clients[i].withBody = clients[i].withBody && testsize.IsFull() // the 502 takes a while
 		}
 	}
 
@@ -356,9 +354,9 @@ func (el edgeLab) checkRenewal(hosts []int, old string) (serial string) {
 	return serial
 }
 
-// TestEdge follows a site through updates, upgrades and failures. `make edge` runs the long form.
+// TestEdge follows a site through updates, upgrades and failures. `make test-long` runs the long form.
 func TestEdge(t *testing.T) {
-	full := edgeIsFull()
+	full := testsize.IsFull()
 	updates, upgrades := 2, 2
 	if full {
 		updates, upgrades = 50, 20

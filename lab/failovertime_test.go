@@ -1,33 +1,27 @@
 package lab_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net/http"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // TestFastFailover cuts the power of a database's node at the tightest settings, while the registry is down, and logs
-// the time without a commit. SHOAL_FAILOVERS is the number of cuts. A partition, in which the old container lives on,
-// comes last. No two containers may ever commit in turn.
+// the time without a commit. A partition, in which the old container lives on, comes last. No two containers may ever
+// commit in turn.
 func TestFastFailover(t *testing.T) {
-	cuts, err := strconv.Atoi(cmp.Or(os.Getenv("SHOAL_FAILOVERS"), "2"))
-	if err != nil {
-		t.Fatalf("SHOAL_FAILOVERS: %v", err)
-	}
-
+	cuts := testsize.Choose(2, 20)
 	b := newBank(t)
 	b.updateVolumes("--copies", "1", "--every", "1s", "--recover-after", "10s")
 	b.waitOutput(b.other(), "busybox", "images", "--all", "--format", "{{.Repository}}")
-	_, err = b.SetRegistryFault(t.Context(), "busybox", lab.RegistryFault{Status: http.StatusServiceUnavailable})
+	_, err := b.SetRegistryFault(t.Context(), "busybox", lab.RegistryFault{Status: http.StatusServiceUnavailable})
 	b.check(err)
 
 	var pauses []time.Duration

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab/browser"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // wikiStack has a named volume and a ./ mount, on another node than the console's.
@@ -146,7 +147,7 @@ func (s fileStory) editMountedFolder() {
 
 func (s fileStory) openLargeFolder() {
 	count := 1000
-	if browser.Full() {
+	if testsize.IsFull() {
 		count = 100_000
 	}
 

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal.dev/shoal/test/testsize"
 )
 
 // runScript creates a service whose one task runs a shell script on node2, and then sleeps.
@@ -108,9 +110,7 @@ func TestLogSearch(t *testing.T) {
 // TestLogFlood checks that a task which logs up to 100 MB/s pushes out no other service's logs, and reports how long
 // tasks take to start beside it.
 func TestLogFlood(t *testing.T) {
-	if os.Getenv("SHOAL_FLOOD") == "" {
-		t.Skip("make flood runs this")
-	}
+	testsize.RequireFull(t)
 
 	const keepMB = 200
 	tl := newTestLab(t, 2)

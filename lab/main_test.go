@@ -16,6 +16,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/test/need"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // dummyEnv makes the test binary stand in for shoald, for tests of the lab itself.
@@ -169,10 +170,10 @@ func requireLab(t *testing.T, l *lab.Lab) {
 	}
 }
 
-// allowForLoad returns the time that something may take which takes at most limit on a quiet machine. Only a run with
-// SHOAL_TIMED, such as that of make test-long, holds the swarm to the limit itself.
+// allowForLoad returns the time that something may take which takes at most limit on a quiet machine. Only a run at
+// full size holds the swarm to the limit itself.
 func allowForLoad(limit time.Duration) time.Duration {
-	if os.Getenv("SHOAL_TIMED") != "" {
+	if testsize.IsFull() {
 		return limit
 	}
 	return limit + 90*time.Second

@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -25,25 +24,15 @@ import (
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
-
-// networksEnv sets the number of networks in [TestManyNetworks]. 200 gives 500 services and 1,000 attachments.
-const networksEnv = "SHOAL_NETWORKS"
 
 // TestManyNetworks creates many networks and single-task services on two networks each. Each task must reach its
 // neighbor on both networks by name, and must not resolve services on other networks. After repeated updates, each
 // node must have forwarding entries for exactly the live remote tasks (moby#52661). Removal must leave nothing
 // behind.
 func TestManyNetworks(t *testing.T) {
-	networks := 6
-	if v := os.Getenv(networksEnv); v != "" {
-		var err error
-		networks, err = strconv.Atoi(v)
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-
+	networks := testsize.Choose(6, 200)
 	services := networks * 5 / 2
 	timeout := 30*time.Second + 2*time.Duration(services)*time.Second
 	tl := newTestLab(t, 3)

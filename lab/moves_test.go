@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"shoal.dev/shoal/test/testsize"
 )
 
 // counterScript confirms in /acks how many lines it has written to its volume. It is slow to stop, and then leaves
@@ -20,9 +22,7 @@ while :; do echo >>/data/lines; wc -l </data/lines >>/acks/counts; sleep 0.2; do
 // TestMovesSurvivePowerFailures switches off the leader, the home and the target in each step of a move. The data takes
 // the slow way through the managers. Nodes 1 to 3 are managers, and the task runs on 4 or 5.
 func TestMovesSurvivePowerFailures(t *testing.T) {
-	if os.Getenv("SHOAL_VOLUMES") == "" {
-		t.Skip("make volumes runs this")
-	}
+	testsize.RequireFull(t)
 
 	c := &lineCounter{testLab: newTestLab(t, 5), acks: t.TempDir()}
 	c.createSwarm(5, 3)

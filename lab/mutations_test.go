@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,10 +16,12 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab/mutants"
+	"shoal.dev/shoal/test/seed"
+	"shoal.dev/shoal/test/testsize"
 )
 
 const (
-	// sampleSize is how many mutants of each project are tried without SHOAL_MUTANTS.
+	// sampleSize is how many mutants of each project are tried in a sample.
 	sampleSize = 6
 	// maxSites is how many stacks run side by side. They mostly wait, so there are more of them than cores.
 	maxSites = 6
@@ -29,7 +30,7 @@ const (
 // mutatedProject is a working project of examples/, or an [ordinaryProject].
 type mutatedProject struct {
 	name, dir   string
-	isOrdinary  bool     // it has no route and is not protected; only SHOAL_MUTANTS selects it
+	isOrdinary  bool     // it has no route and is not protected; no sample has it
 	edits       []string // pairs of old and new text in its Compose file
 	images      []string // registry faults meet a new version of the first
 	stateful    []string // the services that cannot be replaced without an interruption
@@ -139,18 +140,13 @@ func (p mutatedProject) listMutations(t *testing.T) []mutation {
 // chooseMutations returns those that match a pattern, or a sample if it is empty. They come in a seeded order, so
 // that the beginning of a long run is a sample too.
 func chooseMutations(t *testing.T, p mutatedProject, pattern string) []mutation {
-	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("SHOAL_MUTANTS_SEED"), "1"), 10, 64)
-	if err != nil {
-		t.Fatalf("SHOAL_MUTANTS_SEED: %v", err)
-	}
-
 	chosen, err := regexp.Compile(pattern)
 	if err != nil {
 		t.Fatalf("SHOAL_MUTANTS: %v", err)
 	}
 
 	all := p.listMutations(t)
-	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	rand.New(rand.NewPCG(seed.First(t), 0)).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	if pattern == "" {
 		return all[:sampleSize]
 	}
@@ -168,10 +164,10 @@ type mutationRun struct {
 }
 
 // TestMutations deploys working projects with one mistake each, under steady requests; see [deployment.judge]
-// for what must hold. SHOAL_MUTANTS is a regular expression for the mutants' names, "." for all. Without it, the test
-// tries a sample, which SHOAL_MUTANTS_SEED changes.
+// for what must hold. At full size it tries all mutants, and otherwise a sample, which SHOAL_SEED changes.
+// SHOAL_MUTANTS picks some by a regular expression for their names.
 func TestMutations(t *testing.T) {
-	pattern := os.Getenv("SHOAL_MUTANTS")
+	pattern := cmp.Or(os.Getenv("SHOAL_MUTANTS"), testsize.Choose("", "."))
 	limits := readDeployLimits(t)
 	if pattern != "." {
 		tryMutations(t, limits, func(p mutatedProject) []mutation {

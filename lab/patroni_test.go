@@ -15,6 +15,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/test/need"
+	"shoal.dev/shoal/test/testsize"
 )
 
 const (
@@ -71,14 +72,10 @@ for row in itertools.count(1):
 `
 
 // TestPatroni runs examples/postgres-ha under a writer, and no confirmed row may be lost. The primary's node loses
-// power SHOAL_PATRONI_CUTS times, together with all that its disk has not synced. The other events of the example's
+// power several times, together with all that its disk has not synced. The other events of the example's
 // README follow.
 func TestPatroni(t *testing.T) {
-	cuts, err := strconv.Atoi(cmp.Or(os.Getenv("SHOAL_PATRONI_CUTS"), "2"))
-	if err != nil || cuts < 1 {
-		t.Fatalf("SHOAL_PATRONI_CUTS must be a number from 1 up: got %d, %v", cuts, err)
-	}
-
+	cuts := testsize.Choose(2, 20)
 	p := newPatroniLab(t)
 
 	var pauses []time.Duration

@@ -65,7 +65,7 @@ const (
 	crashOfWorker   = "worker-crash"
 )
 
-// eventsInCI are the events of the PHP project that run on Shoal without SHOAL_PROJECTS.
+// eventsInCI are the events of the PHP project that run on Shoal at the usual size.
 var eventsInCI = []string{"page", "restart", crashAtOnce}
 
 var ordinaryProjects = []ordinaryProject{djangoProject, phpProject, nodeProject, javaProject, staticProject}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"text/tabwriter"
 	"time"
+
+	"shoal.dev/shoal/test/testsize"
 )
 
 const (
@@ -45,10 +47,10 @@ type projectRow struct {
 
 // TestOrdinaryProjects takes the [projectCases] through good and bad releases under steady reads and writes, on Shoal
 // and under Compose, and prints a table. Only Shoal has to pass. The subtests are named ENGINE/CASE/EVENT, and each
-// event can run alone. Without SHOAL_PROJECTS, only [eventsInCI] run.
+// event can run alone. At the usual size, only [eventsInCI] run.
 func TestOrdinaryProjects(t *testing.T) {
 	requireLab(t, nil)
-	isFull := os.Getenv("SHOAL_PROJECTS") != ""
+	isFull := testsize.IsFull()
 	engines, cases := []string{engineShoal}, []projectCase{{phpProject, nil, 1}}
 	if isFull {
 		engines, cases = []string{engineShoal, engineCompose}, projectCases

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/test/need"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // diaryLab has a swarm on host 1, whose service is pinned there and has a volume. The place is a folder of the laptop.
@@ -232,9 +234,9 @@ func (d diaryLab) serveOutside() *atomic.Int32 {
 }
 
 // TestRestoreFigures times a restore from S3 up to the start of its tasks beside restic alone, over three links.
-// SHOAL_RESTORE is the volume's size in MB.
+// SHOAL_DATA_MB is the volume's size in MB.
 func TestRestoreFigures(t *testing.T) {
-	d := newDiaryLab(newTestLab(t, 4), cmp.Or(os.Getenv("SHOAL_RESTORE"), "100"))
+	d := newDiaryLab(newTestLab(t, 4), strconv.Itoa(testsize.Megabytes(t, 100)))
 	address := d.serveS3()
 	d.run(d.on(1) + "secret create key place-key && " +
 		d.on(1) + "backup create --all --keep all --key-secret key --password-file password far " + address)

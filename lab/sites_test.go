@@ -13,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/lab/nameserver"
+	"shoal.dev/shoal/test/testsize"
 )
 
 const sharedName = "www." + lab.Zone
@@ -86,9 +87,7 @@ func (tl *testLab) holdSites(what string, length time.Duration, hosts ...int) {
 
 // TestSitesUnderCuts runs at the default TTL. Page 13 and internal/edge/site cover the same ground in every test run.
 func TestSitesUnderCuts(t *testing.T) {
-	if os.Getenv("SHOAL_SITES") == "" {
-		t.Skip("make sites runs this")
-	}
+	testsize.RequireFull(t)
 
 	tl := newTestLab(t, 2)
 	key := tl.startZone()
@@ -141,9 +140,7 @@ volumes:
 // TestSitesDuringASlowDeploy uses `stack deploy`, in which no request waits, so that only the intent keeps the standby
 // out. The standby has a volume, and would keep the name.
 func TestSitesDuringASlowDeploy(t *testing.T) {
-	if os.Getenv("SHOAL_SITES") == "" {
-		t.Skip("make sites runs this")
-	}
+	testsize.RequireFull(t)
 
 	tl := newTestLab(t, 2)
 	key := tl.startZone()

@@ -1,7 +1,6 @@
 package lab_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,6 +20,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // sleepingShop has a server behind a route, and a shell that stands for its database.
@@ -110,15 +109,6 @@ func (sl sleepLab) waitAsleep(stack string) {
 	})
 }
 
-// readCount returns the number in an environment variable, or the default.
-func readCount(t *testing.T, variable string, byDefault int) int {
-	count, err := strconv.Atoi(cmp.Or(os.Getenv(variable), fmt.Sprint(byDefault)))
-	if err != nil || count < 1 {
-		t.Fatalf("%s is %q, want a positive number", variable, os.Getenv(variable))
-	}
-	return count
-}
-
 func TestSleep(t *testing.T) {
 	sl := newSleepLab(t, lab.Options{})
 	sl.deployShop("1h")
@@ -156,7 +146,7 @@ func TestSleep(t *testing.T) {
 		return sl.checkPage("shop", "", "version: 1")
 	})
 
-	naps := readCount(t, "SHOAL_NAPS", 4)
+	naps := testsize.Choose(4, 1000)
 	sl.takeNaps(naps/2, 1)
 	halfTime := sl.takeCensus()
 	sl.takeNaps(naps-naps/2, 2)
@@ -236,7 +226,7 @@ const (
 
 // TestSleepingGuestbooks deploys more guestbooks on a server of 1 GB than can run there, and then asks for all at once.
 func TestSleepingGuestbooks(t *testing.T) {
-	count := readCount(t, "SHOAL_GUESTBOOKS", 3)
+	count := testsize.Choose(3, 50)
 	sl := newSleepLab(t, lab.Options{Small: &lab.SmallServer{Disk: 12 << 30, Inodes: 500_000}})
 	sl.needSoftware()
 	sl.restartWith(1, "metrics-addr", metricsAddr)

@@ -17,6 +17,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/lab/browser"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // storyStack has a service to edit, one that eats memory, and one that is short of tasks on two nodes.
@@ -96,7 +97,7 @@ func storyUsers() (users []browser.Options) {
 	for i, screen := range browser.Screens() {
 		screen.Keyboard = i%2 == 1
 		users = append(users, screen)
-		if browser.Full() {
+		if testsize.IsFull() {
 			screen.Keyboard = !screen.Keyboard
 			users = append(users, screen)
 		}

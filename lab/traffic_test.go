@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // requestInterval is the time between requests to one host. Three hosts get a few hundred per second, which leaves
@@ -114,21 +115,10 @@ func (tl *testLab) wantNoLoss(tr *traffic, what string, do func()) *traffic {
 	return tr
 }
 
-// updatesEnv sets the number of updates in [TestUpdatesLoseNothing].
-const updatesEnv = "SHOAL_UPDATES"
-
 // TestUpdatesLoseNothing repeatedly switches a service between two versions under load, varying the update order and
 // parallelism. The image has no health check.
 func TestUpdatesLoseNothing(t *testing.T) {
-	updates := 6
-	if v := os.Getenv(updatesEnv); v != "" {
-		var err error
-		updates, err = strconv.Atoi(v)
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-
+	updates := testsize.Choose(6, 50)
 	tl := newTestLab(t, 3)
 	tl.createSwarm(3, 1)
 	tl.shoal(1, "service", "create", "--quiet", "--name", "hello", "--replicas", "6",

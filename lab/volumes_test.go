@@ -12,16 +12,15 @@ import (
 	"time"
 
 	"shoal.dev/shoal/test/need"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // TestDatabasesSurvive moves two busy databases between two workers, and recovers them from copies after their node is
-// lost; see testdata/bank.sh. SHOAL_VOLUMES selects the long run, which includes recoveries under a lease.
+// lost; see testdata/bank.sh. The full size includes recoveries under a lease.
 func TestDatabasesSurvive(t *testing.T) {
 	moves, losses, partitions := 2, 1, 0
-	if counts := os.Getenv("SHOAL_VOLUMES"); counts != "" {
-		if _, err := fmt.Sscanf(counts, "%d,%d,%d", &moves, &losses, &partitions); err != nil {
-			t.Fatalf("SHOAL_VOLUMES=%s: want MOVES,LOSSES,PARTITIONS", counts)
-		}
+	if testsize.IsFull() {
+		moves, losses, partitions = 50, 16, 4
 	}
 
 	b := newBank(t)

@@ -6,22 +6,18 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // TestWordPress lives with examples/wordpress on three managers, while a writer posts to it and counts the posts that
-// were confirmed. SHOAL_WORDPRESS is the number of times that the events repeat.
+// were confirmed. At full size, the events repeat.
 func TestWordPress(t *testing.T) {
-	rounds, err := strconv.Atoi(os.Getenv("SHOAL_WORDPRESS"))
-	if err != nil {
-		rounds = 1
-	}
-
+	rounds := testsize.Choose(1, 3)
 	b := newBlog(t)
 	for b.round = range rounds {
 		for _, event := range []struct {

@@ -6,18 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
-	"strconv"
 	"sync"
-	"testing"
 	"time"
 
 	"shoal.dev/shoal/lab"
 )
 
-// yearLab is a swarm on one small server, whose owner reads only what its receiver gets. The tests of make year use it.
+// yearLab is a swarm on one small server, whose owner reads only what its receiver gets.
 type yearLab struct {
 	*testLab
 	inbox *alertInbox
@@ -47,20 +44,6 @@ func newYearLab(tl *testLab, o lab.Options) yearLab {
 	tl.shoal(1, "secret", "create", "url", tl.writeTempFile("http://"+listener.Addr().String()))
 	tl.shoal(1, "alert", "receiver", "create", "owner", "--webhook", "--url-secret", "url")
 	return y
-}
-
-// readYearSize returns the number in an environment variable, and skips the test without it.
-func readYearSize(t *testing.T, variable string) int {
-	text := os.Getenv(variable)
-	if text == "" {
-		t.Skip("run it with make year")
-	}
-
-	size, err := strconv.Atoi(text)
-	if err != nil || size < 1 {
-		t.Fatalf("%s is %q, want a positive number", variable, text)
-	}
-	return size
 }
 
 // receivedAlert is an alert in Alertmanager's format.

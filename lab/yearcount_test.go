@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // Each release of this stack has a new layer, secret and config. The site keeps a volume, as a database would.
@@ -40,10 +41,12 @@ volumes: {data: {}}
 	choreInterval = 15
 )
 
-// TestYearByCount deploys SHOAL_YEAR_DEPLOYS releases to a small server with the edge, the console, backups and alerts,
+// TestYearByCount deploys 300 releases to a small server with the edge, the console, backups and alerts,
 // beside previews, job runs and crashes. Nothing may grow past its bound between half time and the end.
 func TestYearByCount(t *testing.T) {
-	deploys := readYearSize(t, "SHOAL_YEAR_DEPLOYS")
+	const deploys = 300
+
+	testsize.RequireFull(t)
 	tl := openTestLab(t)
 
 	// Processes share the pages of one file, so other labs would lower the PSS of the programs in bin.

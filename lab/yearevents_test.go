@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // policySites has the port of each service in year.yaml that must come back by itself.
@@ -35,10 +36,12 @@ const (
 	causeReadOnly = `read-only`
 )
 
-// TestYearByEvent lets all restart policies meet each event, SHOAL_YEAR_ROUNDS times on the same server. After each
+// TestYearByEvent lets all restart policies meet each event, five times on the same server. After each
 // event every site must answer again, or the receiver must have the true cause.
 func TestYearByEvent(t *testing.T) {
-	rounds := readYearSize(t, "SHOAL_YEAR_ROUNDS")
+	const rounds = 5
+
+	testsize.RequireFull(t)
 	y := newPolicySites(t)
 
 	// A service has five minutes after each change before it raises an alert. So nobody attends to this one.

@@ -6,7 +6,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 
 	"shoal.dev/shoal/cmd/internal/cloud"
 	"shoal.dev/shoal/lab/cloudtest"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // scenario is a command in some situation, and the end that it must reach.
@@ -205,10 +205,10 @@ func sweep(t *testing.T, provider string, template fault, play func(*world, *fau
 	}
 }
 
-// TestContract kills the client after each call that changes something, and loses each such response. With
-// SHOAL_CLOUD_FULL, it also does that for the calls that only read.
+// TestContract kills the client after each call that changes something, and loses each such response. At
+// full size, it also does that for the calls that only read.
 func TestContract(t *testing.T) {
-	countsReads := os.Getenv("SHOAL_CLOUD_FULL") != ""
+	countsReads := testsize.IsFull()
 	forEachProvider(t, func(t *testing.T, provider string) {
 		for _, s := range scenarios {
 			t.Run(s.name, func(t *testing.T) {

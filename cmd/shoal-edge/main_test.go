@@ -21,6 +21,8 @@ import (
 
 	"github.com/quic-go/quic-go/http3"
 	"golang.org/x/sync/errgroup"
+
+	"shoal.dev/shoal/test/testsize"
 )
 
 const (
@@ -176,9 +178,7 @@ func (e *cappedEdge) visit(ctx context.Context) (slowest time.Duration, err erro
 }
 
 func TestAVisitorIsServedUnderAMemoryCap(t *testing.T) {
-	if os.Getenv("SHOAL_EDGE_FULL") == "" {
-		t.Skip("make edge runs this")
-	}
+	testsize.RequireFull(t)
 
 	const hang = "GET /hang HTTP/1.1\r\nHost: a\r\n"
 	large := strings.Repeat("x", 60_000)

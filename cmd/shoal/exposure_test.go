@@ -3,11 +3,11 @@
 package main
 
 import (
-	"os"
 	"testing"
 
 	"shoal.dev/shoal/test/exposure"
 	"shoal.dev/shoal/test/sim/swarm"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // TestALockStaysUntilItIsUnlocked runs the property test of package exposure. SHOAL_SEED and -stacks.seeds choose
@@ -19,7 +19,7 @@ func TestALockStaysUntilItIsUnlocked(t *testing.T) {
 	switch {
 	case *seedCount > 0:
 		count = *seedCount
-	case os.Getenv("SHOAL_WALK") == "all":
+	case testsize.IsFull():
 		count = 50
 	case testing.Short():
 		count = 1

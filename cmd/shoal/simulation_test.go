@@ -30,6 +30,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/test/seed"
 	"shoal.dev/shoal/test/sim/swarm"
+	"shoal.dev/shoal/test/testsize"
 )
 
 var (
@@ -40,7 +41,7 @@ var (
 
 const (
 	historiesDir = "testdata/histories"
-	// ciShares is the number of shares of the walk, of which CI always takes the first. Without SHOAL_WALK, a test
+	// ciShares is the number of shares of the walk, of which CI always takes the first. At the usual size, a test
 	// takes the first of sampleShares.
 	ciShares, sampleShares = 20, 250
 	// ciSeeds is how many random histories CI plays.
@@ -60,16 +61,15 @@ func newExploration(t *testing.T) swarm.Simulation {
 
 func TestWalk(t *testing.T) {
 	share := swarm.WalkShare{Of: sampleShares}
-	switch size := os.Getenv("SHOAL_WALK"); size {
-	case "":
-	case "all":
-		share.Of = 1
-	case "share":
-		share.Of = ciShares
-	default:
-		if _, err := fmt.Sscanf(size, "%d/%d", &share.Index, &share.Of); err != nil || share.Index >= share.Of {
-			t.Fatalf("SHOAL_WALK is %q, want all, share, or a share from 0/N to N-1/N", size)
+	switch chosen := os.Getenv("SHOAL_WALK"); {
+	case chosen != "":
+		if _, err := fmt.Sscanf(chosen, "%d/%d", &share.Index, &share.Of); err != nil || share.Index >= share.Of {
+			t.Fatalf("SHOAL_WALK is %q, want a share from 0/N to N-1/N", chosen)
 		}
+	case testsize.IsFull():
+		share.Of = 1
+	case testsize.IsCI():
+		share.Of = ciShares
 	}
 
 	t.Logf("To repeat this: SHOAL_WALK=%d/%d go test ./cmd/shoal -run 'TestWalk$'", share.Index, share.Of)
@@ -78,11 +78,11 @@ func TestWalk(t *testing.T) {
 
 func TestRandomHistories(t *testing.T) {
 	count := *seedCount
-	switch size := os.Getenv("SHOAL_WALK"); {
+	switch {
 	case count > 0:
-	case size == "share":
+	case testsize.IsCI():
 		count = ciSeeds
-	case size == "all":
+	case testsize.IsFull():
 		count = 10 * ciSeeds
 	default:
 		count = 2
@@ -135,7 +135,7 @@ func TestStackRestoreOutlastsAKillAtEachStep(t *testing.T) {
 func TestNobodyBorrowsAnAdminsRights(t *testing.T) {
 	size := swarm.EachRowAndColumn
 	switch {
-	case os.Getenv("SHOAL_EVERY_PAIR") != "":
+	case testsize.IsFull():
 		size = swarm.EveryPair
 	case testing.Short():
 		size = swarm.FewPairs

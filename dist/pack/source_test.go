@@ -11,6 +11,8 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
 	"golang.org/x/mod/zip"
+
+	"shoal.dev/shoal/test/testsize"
 )
 
 // newCheckout returns a function that runs a script, and then version.sh, in a directory that starts empty.
@@ -101,9 +103,7 @@ func TestModuleIsInstallable(t *testing.T) {
 // TestInstallFromSource makes a release in a clone of the last commit and builds the client from it without the
 // Makefile: in the clone, and through a module proxy on disk.
 func TestInstallFromSource(t *testing.T) {
-	if os.Getenv("SHOAL_FROM_SOURCE") == "" {
-		t.Skip("it compiles the client twice: run make from-source")
-	}
+	testsize.RequireFull(t)
 
 	dir := t.TempDir()
 	shell(t, "../..", "git clone -q . "+dir+"/clone")

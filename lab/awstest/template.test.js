@@ -1,4 +1,4 @@
-// Runs AWS's own validator on dist/aws.yaml and on broken copies; see make aws.
+// Runs AWS's own validator on dist/aws.yaml and on broken copies; see make aws-template.
 const assert = require("node:assert");
 const fs = require("node:fs");
 const os = require("node:os");

@@ -19,6 +19,7 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/test/need"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // stepTimeout is generous, because the tests share their machine.
@@ -45,13 +46,10 @@ func (o Options) String() string {
 	return fmt.Sprintf("%d-%s-%s", o.Width, colors[o.Dark], input[o.Keyboard])
 }
 
-// Full reports whether the tests should try all combinations, as make browser asks.
-func Full() bool { return os.Getenv("SHOAL_BROWSER_FULL") != "" }
-
-// Screens returns all widths in both color schemes if [Full], and otherwise the two that differ most.
+// Screens returns all widths in both color schemes at full size, and otherwise the two that differ most.
 func Screens() []Options {
 	screens := []Options{{Width: 1280}, {Width: 320, Dark: true}}
-	if !Full() {
+	if !testsize.IsFull() {
 		return screens
 	}
 

@@ -22,6 +22,7 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"shoal.dev/shoal/lab"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // Keys without a letter, for [Page.Type].
@@ -327,7 +328,7 @@ func tabTo(ctx context.Context, kind, name string) error {
 // Inspect reports what sticks out of the screen or of its box sideways. In a [Full] run it calls [Page.Audit].
 func (p *Page) Inspect() {
 	p.t.Helper()
-	if Full() {
+	if testsize.IsFull() {
 		p.Audit()
 	} else {
 		p.checkFit()

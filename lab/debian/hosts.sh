@@ -1,4 +1,4 @@
-# The emulated rows of make hosts: hoststory.sh on each kind of host whose kernel or system the lab cannot imitate.
+# The rows of make hosts-emulated: hoststory.sh on each kind of host whose kernel or system the lab cannot imitate.
 # run.sh sources this, with hosts or hosts/ROW in $part.
 #
 # A row that has passed is skipped until the programs or these scripts change, so an interrupted run resumes.

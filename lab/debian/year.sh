@@ -1,4 +1,4 @@
-# Takes a Debian 12 with one core, 1 GB and a small data disk through the events of make year, without a network. Each
+# Takes a Debian 12 with one core, 1 GB and a small data disk through the events of a year, without a network. Each
 # boot runs one stage of yearchecks.sh. run.sh sources this.
 dir=bin/debian/year
 sh lab/debian/disk.sh $dir bookworm

@@ -1,18 +1,16 @@
 package main
 
 import (
-	"os"
 	"os/exec"
 	"testing"
 
 	"shoal.dev/shoal/test/need"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // Three managers with 2,000 nodes and 100,000 tasks survive their leader's death and a restart under a memory cap.
 func TestStorm(t *testing.T) {
-	if os.Getenv("SHOAL_STORM") == "" {
-		t.Skip("make test-long runs this")
-	}
+	testsize.RequireFull(t)
 
 	need.Root(t)
 	need.Programs(t, "ip")

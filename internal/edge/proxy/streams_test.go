@@ -19,13 +19,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // wrappers are the middlewares that stand between a stream and its client.
 var wrappers = []httproute.Middleware{{Compress: &httproute.Compress{}}, {Headers: &httproute.Headers{FrameDeny: true}}}
-
-// fullSize reports whether `make edge` runs the test.
-func fullSize() bool { return os.Getenv("SHOAL_EDGE_FULL") != "" }
 
 // eachVersion calls do with a client and URL for HTTP/1.1, 2 and 3.
 func (e *testEdge) eachVersion(do func(version int, c *http.Client, url string)) {
@@ -64,7 +62,7 @@ func TestEventsArriveAtOnceAndEndWithTheClient(t *testing.T) {
 
 func TestLargeUpload(t *testing.T) {
 	size := int64(4 << 20)
-	if fullSize() {
+	if testsize.IsFull() {
 		size = 10e9
 	}
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // The habits of a task, which a request's path selects.
@@ -211,7 +212,7 @@ func (c transferCase) sendWith(client *http.Client, url string) string {
 // Both ends see the same through the edge as over a direct connection, which is what a published port is.
 func TestEdgePassesWhatAPortPasses(t *testing.T) {
 	seeds := uint64(60)
-	if fullSize() {
+	if testsize.IsFull() {
 		seeds = 3000
 	}
 
@@ -256,9 +257,7 @@ func TestRefusalOfAnUploadReachesTheClient(t *testing.T) {
 }
 
 func TestBusyTaskGetsItsUpload(t *testing.T) {
-	if !fullSize() {
-		t.Skip("the kernel's timeout takes over a minute: run make edge")
-	}
+	testsize.RequireFull(t)
 
 	e, task := startScriptedTask(t)
 	got := transferCase{habit: readsLate, size: 20e6, pauseAt: -1}.sendByHand(e.plain)

@@ -8,34 +8,25 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // TestCostOfACheckpoint compares further checkpoints of 1 GB of uploads, of which a hundredth has changed, with cp.
-// SHOAL_CHECKPOINT_FILES lists the numbers of files to try.
+// Its subtests are named by the number of files. The usual size has only 20 MB.
 func TestCostOfACheckpoint(t *testing.T) {
-	counts := strings.Fields(os.Getenv("SHOAL_CHECKPOINT_FILES"))
-	if len(counts) == 0 {
-		counts = []string{"0"}
+	if !testsize.IsFull() {
+		t.Run("200", func(t *testing.T) { measureCheckpoints(t, 200, 20<<20, 1) })
+		return
 	}
 
-	for _, count := range counts {
-		t.Run(count, func(t *testing.T) {
-			files, err := strconv.Atoi(count)
-			must(t, err)
-
-			if files == 0 {
-				measureCheckpoints(t, 200, 20<<20, 1)
-			} else {
-				measureCheckpoints(t, files, 1e9, 5)
-			}
-		})
+	for _, files := range []int{5000, 50_000} {
+		t.Run(strconv.Itoa(files), func(t *testing.T) { measureCheckpoints(t, files, 1e9, 5) })
 	}
 }
 

@@ -30,6 +30,7 @@ type testKey struct{ pkg, test string }
 type counter struct {
 	mu                      sync.Mutex // guards the other fields while jobs run
 	out                     io.Writer
+	showsPassed             bool // print the output of passed tests too
 	passed, failed, skipped int
 	failures                []string // one line each
 	skipReasons             []string
@@ -135,6 +136,9 @@ func (c *counter) buffer(k testKey) *strings.Builder {
 func (c *counter) endTest(e event, k testKey) {
 	if e.Action == "fail" {
 		fmt.Fprintf(c.out, "FAIL  %s %s\n%s", e.Package, e.Test, indent(c.buffer(k).String()))
+	}
+	if e.Action == "pass" && c.showsPassed {
+		fmt.Fprintf(c.out, "ok    %s %s\n%s", e.Package, e.Test, indent(c.buffer(k).String()))
 	}
 
 	took := time.Duration(e.Elapsed * float64(time.Second))

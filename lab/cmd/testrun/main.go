@@ -45,12 +45,14 @@ func main() {
 	flag.StringVar(&o.shard, "shard", "", "run only the shard of the long tests with this `name`")
 	flag.DurationVar(&o.limit, "limit", 45*time.Minute, "stop each shard after this `time`")
 	flag.UintVar(&o.labs, "labs", 0, "run this `number` of labs at once, beside the other packages")
+	verbose := flag.Bool("v", false, "print what passed tests have logged, such as their figures")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 
 	c := newCounter(os.Stdout)
+	c.showsPassed = *verbose
 	if err := run(ctx, c, o); err != nil {
 		c.addFailure(testKey{pkg: "testrun"}, err.Error())
 	}

@@ -87,6 +87,9 @@ func newRunner(ctx context.Context, c *counter, speed string, labsAtOnce int) (*
 		r.timeout = "50m" // the client's job has minutes of simulations, and yields to the labs
 	case thorough:
 		r.timeout = "3h"
+		if os.Getenv("SHOAL_DURATION") != "" {
+			r.timeout = "0" // the caller has chosen how long the tests go on
+		}
 	}
 
 	return r, nil

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/api/console/wire"
 	"shoal.dev/shoal/lab/browser"
+	"shoal.dev/shoal/test/testsize"
 )
 
 // pages lists every page, with a text that it shows with data and one that it shows without.
@@ -87,8 +88,8 @@ func TestPages(t *testing.T) {
 
 // Each of these widths is the least at which some part keeps its wider layout.
 func TestBreakpoints(t *testing.T) {
-	if !browser.Full() {
-		t.Skip("run make browser")
+	if !testsize.IsFull() {
+		t.Skip("run make test-long")
 	}
 
 	swarm := typical
@@ -179,8 +180,8 @@ func TestStates(t *testing.T) {
 
 // TestCost measures CPU time, which a busy machine inflates, so only a full run has it.
 func TestCost(t *testing.T) {
-	if !browser.Full() {
-		t.Skip("run make browser")
+	if !testsize.IsFull() {
+		t.Skip("run make test-long")
 	}
 
 	swarm := inventory{nodes: 10, services: 100, others: 10}

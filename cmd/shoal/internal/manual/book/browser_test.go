@@ -9,6 +9,7 @@ import (
 
 	"shoal.dev/shoal/docs"
 	"shoal.dev/shoal/lab/browser"
+	"shoal.dev/shoal/test/testsize"
 )
 
 func TestSiteInBrowser(t *testing.T) {
@@ -22,7 +23,7 @@ func TestSiteInBrowser(t *testing.T) {
 	root := server.URL + "/docs/"
 
 	names := []string{"readme", "console", "labels"}
-	if browser.Full() {
+	if testsize.IsFull() {
 		names = append(names, "tutorial", "compose", "troubleshooting")
 	}
 
