@@ -119,13 +119,18 @@ func formatAnswer(pages *book.Book, query string, opts docsOptions) (string, err
 		return pages.FormatPage(query)
 	}
 
-	// Without the folder, the name of a reference that has become a section finds that section.
-	results := pages.BuildIndex().Search(strings.TrimPrefix(query, "reference/"))
+	results := searchManual(pages.BuildIndex(), query)
 	if len(results) == 0 {
 		return "", fmt.Errorf("nothing in the manual matches %q:\ntry other words, or list the pages with 'shoal docs'",
 			query)
 	}
 	return book.FormatResults(results), nil
+}
+
+// searchManual returns the sections that match a query. It drops the folder from a name such as "reference/states",
+// so that the name of a page that has become a section finds that section.
+func searchManual(index *book.Index, query string) []book.Result {
+	return index.Search(strings.TrimPrefix(query, "reference/"))
 }
 
 // findStartAddress returns the address of the query's answer below the site's root.

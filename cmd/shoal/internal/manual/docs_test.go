@@ -26,16 +26,18 @@ func TestNamesOfMergedPagesFindTheirSection(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	index := pages.BuildIndex()
 	for line := range strings.Lines(string(names)) {
 		if strings.HasPrefix(line, "#") {
 			continue
 		}
 
 		name, want, _ := strings.Cut(strings.TrimSpace(line), " => ")
-		answer, err := formatAnswer(pages, name, docsOptions{search: !pages.Has(name)})
-		first, _, _ := strings.Cut(answer, "\n\n")
-		if !strings.HasSuffix(strings.TrimSpace(first), "shoal docs "+want) {
-			t.Errorf("%s: got %q (%v), want %s first", name, first, err, want)
+		if pages.Has(name) {
+			t.Errorf("%s: got a page of that name, want a search that finds %s", name, want)
+		}
+		if got := searchManual(index, name); len(got) == 0 || got[0].Reference != want {
+			t.Errorf("%s: got %v, want %s first", name, got, want)
 		}
 	}
 }
