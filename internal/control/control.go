@@ -136,6 +136,15 @@ func (c *Control) ActiveManager() (*Manager, error) {
 	return nil, errdefs.ErrUnavailable.WithMessage(*c.inactiveReason.Load())
 }
 
+// ManagerFor is [Control.ActiveManager] for a request that needs a right on a stack, or with "" on the whole swarm.
+func (c *Control) ManagerFor(ctx context.Context, right roles.Action, stack string) (*Manager, error) {
+	m, err := c.ActiveManager()
+	if err != nil {
+		return nil, err
+	}
+	return m, roles.Require(ctx, right, stack)
+}
+
 // ReadSnapshot returns the manager and a snapshot that includes every acknowledged write. See [AllowStale] for the
 // exception.
 func (c *Control) ReadSnapshot(ctx context.Context) (*Manager, *store.Snapshot, error) {

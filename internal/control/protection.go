@@ -247,8 +247,7 @@ func judgeDestructive(
 	more ...destructive.Change,
 ) ([]shoalapi.PlanFinding, error) {
 	caller := check.Caller{IsDockerCommand: true, IsProtected: IsProtected(snap, stack)}
-	judged := destructive.Judge(caller, append(destructive.Compare(destructive.Derive(before),
-		destructive.Derive(after)), more...))
+	judged := destructive.Judge(caller, append(destructive.Compare(before, after), more...))
 	return judged, caller.RefuseDestructive(stack, judged,
 		"If you mean it, change the Compose file, and deploy it with")
 }

@@ -29,11 +29,8 @@ const maxInputsSize = 64 << 10
 
 // ProtectStack turns the protection of a stack on or off.
 func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.Protection) error {
-	m, err := c.control.ActiveManager()
+	m, err := c.control.ManagerFor(ctx, roles.Deploy, name)
 	if err != nil {
-		return err
-	}
-	if err := roles.Require(ctx, roles.Deploy, name); err != nil {
 		return err
 	}
 
@@ -53,18 +50,11 @@ func (c *Controller) ProtectStack(ctx context.Context, name string, p shoalapi.P
 		stack.IsProtected = p.IsProtected
 		history.PutStack(tx, stack)
 
-		entry := cluster.Audit{
-			Action: "protect",
-			Object: cluster.KindStack,
-			Name:   name,
-			Stack:  name,
-		}
+		action := "protect"
 		if !p.IsProtected {
-			entry.Action = "unprotect"
+			action = "unprotect"
 		}
-		if who, ok := roles.PersonFrom(ctx); ok {
-			audit.Write(tx, who, entry)
-		}
+		audit.WriteForStack(ctx, tx, name, action, "")
 		return nil
 	})
 }
@@ -103,7 +93,7 @@ func (d draft) checkDestructive(
 	found := append(destructive.OmittedFiles(sub.OmittedFiles), destructive.MissingFiles(sub.MissingFiles)...)
 	found = append(found, destructive.AddedFiles(sub.AddedFiles)...)
 	found = append(found, sub.findOtherProjects(ctx, before)...)
-	found = append(found, destructive.Compare(destructive.Derive(had), destructive.Derive(has))...)
+	found = append(found, destructive.Compare(had, has)...)
 	for _, old := range before.StackServices(sub.stack) {
 		if spec, stays := specs[old.Spec.Name]; stays {
 			found = append(found, control.FindWritersAtStart(ctx, before, old, &spec)...)

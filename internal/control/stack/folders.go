@@ -180,15 +180,7 @@ func (c *Controller) IgnoreFiles(ctx context.Context, name string, r shoalapi.Ig
 		}
 
 		history.PutStack(tx, stack)
-		if hasPerson {
-			audit.Write(tx, who, cluster.Audit{
-				Action: action,
-				Object: cluster.KindStack,
-				Name:   name,
-				Stack:  name,
-				Detail: text.ListSome(r.Paths, 3),
-			})
-		}
+		audit.WriteForStack(ctx, tx, name, action, text.ListSome(r.Paths, 3))
 		return nil
 	})
 }

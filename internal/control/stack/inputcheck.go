@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/roles"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/variables"
 	"shoal.dev/shoal/internal/control/transition"
 	"shoal.dev/shoal/internal/lib/text"
@@ -211,4 +212,44 @@ func isStoredAlike(a, b any) bool {
 	x, errX := store.Marshal(a)
 	y, errY := store.Marshal(b)
 	return errX == nil && errY == nil && slices.Equal(x, y)
+}
+
+// noteFilesAuthor sets the [cluster.VariableUse.FilesBy] of a submission that has Variables.
+func (s *submission) noteFilesAuthor(ctx context.Context, snap *store.Snapshot) {
+	s.Variables = new(*s.Variables) // the request's own stays as it is
+	author := control.NewInputAuthor(ctx, snap)
+	s.Variables.FilesBy = author
+	if author == nil {
+		return
+	}
+
+	config, exists := snap.ConfigByName(cluster.RevisionName(s.stack,
+		cmp.Or(s.BasedOn, history.LatestNumber(snap, s.stack))))
+	if !exists {
+		return
+	}
+
+	base := history.ReadRevision(config)
+	earlier := variables.FindFilesAuthor(snap, s.stack, base)
+	isRereadByAdmin := author.IsAdmin && s.BasedOn != 0 // who has not seen the stored files
+	isAcceptance := author.IsAdmin && !earlier.IsAdmin
+	if isRereadByAdmin || (s.repeatsSources(base) && !isAcceptance) {
+		s.Variables.FilesBy = &earlier
+	}
+}
+
+// repeatsSources reports whether a submission has the files of a revision, and the options with which they were read.
+func (s *submission) repeatsSources(r cluster.Revision) bool {
+	if r.Variables == nil || !slices.Equal(s.Files, r.Files) || !slices.Equal(s.Attachments, r.Attachments) {
+		return false
+	}
+
+	// What follows from the stored variables may differ. Any other field counts, also one that is added later.
+	options := func(use cluster.VariableUse) string {
+		use.Number, use.Stored, use.Unset, use.EnvFiles, use.FilesBy = 0, nil, nil, nil, nil
+		use.Images = nil
+		encoded, _ := store.Marshal(use) // it is plain data
+		return string(encoded)
+	}
+	return options(*s.Variables) == options(*r.Variables)
 }

@@ -3,6 +3,7 @@ package stack
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/usage"
 	"shoal.dev/shoal/internal/monitor/status"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // Stack returns the state of a stack; see [shoalapi.PathStack].
@@ -223,4 +225,78 @@ func addWaits(services []shoalapi.StackService, r *cluster.Rollout, view *rollou
 	}
 	slices.SortFunc(services, func(a, b shoalapi.StackService) int { return cmp.Compare(a.Name, b.Name) })
 	return services
+}
+
+// describeBadDisks returns a sentence for each node that has tasks of the stack and a full or unwritable disk. A
+// program there may look healthy while its writes fail, or report only an exit code, which looks like a bad release.
+func describeBadDisks(snap *store.Snapshot, reports map[string]*usage.Report, stack string) (lines []string) {
+	for n := range store.List[*cluster.Node](snap) {
+		if line := describeDisk(snap, n, reports[n.ID]); line != "" && hasTaskOn(snap, stack, n.ID) {
+			lines = append(lines, line)
+		}
+	}
+
+	slices.Sort(lines)
+	return lines
+}
+
+// describeDisk returns what is wrong with a node's disk and what to do, or "". report may be nil.
+func describeDisk(snap *store.Snapshot, n *cluster.Node, report *usage.Report) string {
+	switch {
+	case report != nil && report.Limits != nil && report.Limits.DiskFault != "":
+		fault := report.Limits.DiskFault
+		return fmt.Sprintf("%s %s, so tasks there cannot write: %s.",
+			homes.Hostname(snap, n.ID), fault.Describe(), fault.Advise())
+	case n.DiskFull > 0:
+		return fmt.Sprintf("%s has a full disk, so tasks there may fail or not start. "+
+			"Free space before you deploy or roll back: see 'shoal --node %[1]s system df'.", homes.Hostname(snap, n.ID))
+	}
+	return ""
+}
+
+// hasTaskOn reports whether a node has a task of the stack. Ended tasks count, because the disk may have ended them.
+func hasTaskOn(snap *store.Snapshot, stack, nodeID string) bool {
+	for _, s := range snap.StackServices(stack) {
+		for t := range snap.TasksByService(s.ID) {
+			if t.NodeID == nodeID {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Verdicts returns the verdicts on the services of a stack or, if that is "", on all; see [shoalapi.PathVerdicts].
+func (c *Controller) Verdicts(ctx context.Context, stack string) ([]shoalapi.Verdict, error) {
+	m, snap, err := c.control.ReadSnapshot(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	reader, now := visible.To(ctx), m.Store.Now()
+	signals := GatherSignals(snap, m.LatestRequests(), now)
+
+	verdicts := []shoalapi.Verdict{}
+	for s := range visible.List[*cluster.Service](reader, snap) {
+		if stack == "" || s.Spec.Labels[cluster.LabelStack] == stack {
+			verdicts = append(verdicts, reader.Verdict(status.Assess(snap, s, now, signals, status.ForPeople).Verdict))
+		}
+	}
+
+	slices.SortFunc(verdicts, func(a, b shoalapi.Verdict) int { return cmp.Compare(a.Name, b.Name) })
+	return verdicts, nil
+}
+
+// GatherSignals returns what verdicts need besides the records. requests is of the [usage.RecentWindow].
+func GatherSignals(snap *store.Snapshot, requests usage.RequestSums, now time.Time) status.Signals {
+	return status.Signals{Requests: requests, LostVolumes: homes.DescribeLosses(snap, now)}
+}
+
+// listFiringAlerts returns the alerts about a stack that fire, whose rules still hold, and that nobody has silenced.
+func listFiringAlerts(reader visible.View, snap *store.Snapshot, stack string, now time.Time) []cluster.AlertStatus {
+	list := snap.Alerts(now, false)
+	list.Alerts = slices.DeleteFunc(list.Alerts, func(a cluster.AlertStatus) bool {
+		return a.Subject.Stack != stack || !a.Firing() || !a.EndedAt.IsZero() || a.SilencedBy != ""
+	})
+	return reader.Alerts(list).Alerts
 }

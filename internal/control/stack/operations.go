@@ -213,7 +213,7 @@ func describeForOperation(ctx context.Context, snap *store.Snapshot, name string
 
 // beginOperation stores an operation in the place of those that it contradicts, and makes the steps that are due.
 func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoalapi.OperationRequest) (err error) {
-	who, isPerson := roles.PersonFrom(ctx)
+	who, _ := roles.PersonFrom(ctx)
 	op.Author, err = executor.AuthorOf(d.State(), who, op.Stack)
 	if err != nil {
 		return err
@@ -233,25 +233,18 @@ func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoa
 			"stack " + op.Stack + " has too many operations under way: wait until one has ended")
 	}
 
-	entry := cluster.Audit{
-		Action: string(op.Action),
-		Object: cluster.KindStack,
-		Name:   op.Stack,
-		Stack:  op.Stack,
-	}
+	var detail string
 	if r.Removal.DeletesVolumes {
-		entry.Detail = "with its volumes"
+		detail = "with its volumes"
 	}
 	if len(r.Services) > 0 || r.Removal.OnlyServices {
-		entry.Detail = strings.Join(services, ", ")
+		detail = strings.Join(services, ", ")
 	}
 
 	d.Put(func(tx *store.Tx) {
 		store.DeleteAll(tx, ended[:max(0, len(ended)-maxOperations)])
 		tx.Write(store.Create(op))
-		if isPerson {
-			audit.Write(tx, who, entry)
-		}
+		audit.WriteForStack(ctx, tx, op.Stack, string(op.Action), detail)
 	})
 	return d.advanceOperation(ctx, op.ID)
 }
@@ -333,11 +326,8 @@ func (d draft) settleOperations(sub *submission) error {
 // AwaitOperation returns how far an operation has come, once it has made more steps than given or has ended. It waits
 // at most for [shoalapi.MaxOperationWait].
 func (c *Controller) AwaitOperation(ctx context.Context, stack, id string, made int) (*shoalapi.OperationProgress, error) {
-	m, err := c.control.ActiveManager()
+	m, err := c.control.ManagerFor(ctx, roles.Operate, stack)
 	if err != nil {
-		return nil, err
-	}
-	if err := roles.Require(ctx, roles.Operate, stack); err != nil {
 		return nil, err
 	}
 

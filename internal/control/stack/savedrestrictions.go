@@ -183,11 +183,8 @@ func (c *Controller) KeptRestrictions(ctx context.Context, only string) ([]shoal
 
 // EndKeptRestriction makes a stack forget one of its kept restrictions. That changes no service.
 func (c *Controller) EndKeptRestriction(ctx context.Context, stackName, name string) error {
-	m, err := c.control.ActiveManager()
+	m, err := c.control.ManagerFor(ctx, roles.Administer, "")
 	if err != nil {
-		return err
-	}
-	if err := roles.Require(ctx, roles.Administer, ""); err != nil {
 		return err
 	}
 	if name == shoalapi.RestrictionMaintenance {

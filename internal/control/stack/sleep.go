@@ -76,11 +76,8 @@ func (c *Controller) changeSleep(
 	name, action string,
 	plan func(*store.Snapshot, time.Time) ([]store.Change, error),
 ) error {
-	m, err := c.control.ActiveManager()
+	m, err := c.control.ManagerFor(ctx, roles.Deploy, name)
 	if err != nil {
-		return err
-	}
-	if err := roles.Require(ctx, roles.Deploy, name); err != nil {
 		return err
 	}
 

@@ -9,8 +9,8 @@ import (
 )
 
 // findDeletedCheckpoints finds the volumes whose checkpoints a change deletes.
-func findDeletedCheckpoints(before, after *Inventory) (found []Change) {
-	for _, volume := range before.checkpointed {
+func findDeletedCheckpoints(before, after *inventory) (found []Change) {
+	for _, volume := range before.Checkpointed {
 		if after.deletesCheckpoints(volume) && !before.deletesCheckpoints(volume) {
 			found = append(found, Change{
 				Code:   check.DeletedCheckpoints,
@@ -23,7 +23,7 @@ func findDeletedCheckpoints(before, after *Inventory) (found []Change) {
 	return found
 }
 
-func (v *Inventory) deletesCheckpoints(volume string) bool {
+func (v *inventory) deletesCheckpoints(volume string) bool {
 	label := ""
 	for _, s := range v.services {
 		for _, d := range s.data {

@@ -34,8 +34,8 @@ func deriveSecrets(spec *swarm.ServiceSpec, values map[string][]byte) map[string
 
 // compareCredentials finds the secrets and passwords that change for a service with data. A database keeps the password
 // that it was created with.
-func compareCredentials(before, after *Inventory) (found []Change) {
-	stored := slices.Concat(before.stored, after.stored)
+func compareCredentials(before, after *inventory) (found []Change) {
+	stored := slices.Concat(before.Stored, after.Stored)
 	for _, old := range before.services {
 		for _, s := range findSuccessors(old, before, after) {
 			keepsData := func(target string) bool { return s.writesAt(target, old.data[target].location) }

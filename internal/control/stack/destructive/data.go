@@ -61,7 +61,7 @@ func deriveData(spec *swarm.ServiceSpec) map[string]storage {
 }
 
 // compareData finds the paths that get other data, or none.
-func compareData(before, after *Inventory) (found []Change) {
+func compareData(before, after *inventory) (found []Change) {
 	for _, old := range before.services {
 		for _, target := range sortedKeys(old.data) {
 			if change, isLost := comparePath(old, target, before, after); isLost {
@@ -72,7 +72,7 @@ func compareData(before, after *Inventory) (found []Change) {
 	return found
 }
 
-func comparePath(old *service, target string, before, after *Inventory) (_ Change, isLost bool) {
+func comparePath(old *service, target string, before, after *inventory) (_ Change, isLost bool) {
 	had, same := old.data[target], after.find(old.name)
 	successors := findSuccessors(old, before, after)
 	if slices.ContainsFunc(successors, func(s *service) bool { return s.data[target].location == had.location }) {
@@ -105,7 +105,7 @@ func comparePath(old *service, target string, before, after *Inventory) (_ Chang
 		return change, true
 	}
 
-	if after.mayLackMounts {
+	if after.MayLackMounts {
 		return Change{}, false
 	}
 
@@ -122,7 +122,7 @@ func comparePath(old *service, target string, before, after *Inventory) (_ Chang
 
 func (s storage) isWrittenVolume() bool { return s.isWritten && s.volume != "" }
 
-func (v *Inventory) writes(l location) bool {
+func (v *inventory) writes(l location) bool {
 	return slices.ContainsFunc(v.services, func(s *service) bool { return s.writes(l) })
 }
 
@@ -137,7 +137,7 @@ func (s *service) writes(l location) bool {
 
 // hasWriterFor reports whether the named service only continues what its stack does at a location. Another service that
 // is stopped does not count, because a neighbor may have taken its data over. [CompareStart] checks its own start.
-func (v *Inventory) hasWriterFor(name string, l location) bool {
+func (v *inventory) hasWriterFor(name string, l location) bool {
 	return slices.ContainsFunc(v.services, func(s *service) bool {
 		return s.writes(l) && (s.name == name || !cluster.IsStopped(s.spec))
 	})
@@ -145,7 +145,7 @@ func (v *Inventory) hasWriterFor(name string, l location) bool {
 
 // findSecondWriters finds the services that begin to write to the data of a leftover or of a neighbor, at the same
 // path. That is most likely the same program twice, which corrupts a database.
-func findSecondWriters(before, after *Inventory) (found []Change) {
+func findSecondWriters(before, after *inventory) (found []Change) {
 	for _, s := range after.services {
 		for _, target := range sortedKeys(s.data) {
 			d := s.data[target]
@@ -170,7 +170,7 @@ func (s *service) writesAt(target string, l location) bool {
 	return s.data[target].isWritten && s.data[target].location == l
 }
 
-func findLeftoverWriter(s *service, target string, after *Inventory) []Change {
+func findLeftoverWriter(s *service, target string, after *inventory) []Change {
 	l := s.data[target].location
 	for _, left := range after.services {
 		// Such as a tool with volumes_from, which `compose run` deploys without replicas.

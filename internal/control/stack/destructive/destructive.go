@@ -1,8 +1,8 @@
 // Package destructive finds the destructive changes in a deploy or an update: those that take something away from a
 // stack, such as a volume with its data, a route or a database's password. It is pure.
 //
-// [Derive] says what a stack has: its data, routes, inputs, secrets and origin. [Compare] lists what one such result
-// has and the next one lacks. Each [Change] has a code, which package check judges.
+// A [Stack] has data, routes, inputs, secrets and an origin. [Compare] lists what it has before a change and lacks
+// afterwards. Each [Change] has a code, which package check judges.
 //
 // Package stack checks deploys and rollbacks with it, and package control the requests for a single service or secret.
 package destructive
@@ -59,20 +59,15 @@ type Neighbor struct {
 	IsProtected, IsHidden bool
 }
 
-// Inventory is what a stack has.
-type Inventory struct {
-	services     []*service // sorted by name
-	inputs       *cluster.Inputs
-	isFromGit    bool
-	stored       []cluster.Variable
-	checkpointed []string
-	volumes      []*cluster.Volume
+// inventory is what a stack has: its data, routes, inputs, secrets and origin.
+type inventory struct {
+	Stack
+	services []*service // sorted by name
 	// neighbors is derived on demand, because only a new route or volume can collide with them.
-	neighbors     func() []*service
-	mayLackMounts bool
+	neighbors func() []*service
 }
 
-// service is one service's part of an [Inventory].
+// service is one service's part of an [inventory].
 type service struct {
 	spec *swarm.ServiceSpec
 	// name is how messages refer to it.
@@ -115,10 +110,9 @@ func chooseCode(usual shoalapi.FindingCode, isProtected bool) shoalapi.FindingCo
 	return usual
 }
 
-// Derive returns what a stack has. The result refers to the specs, which must not change while it is in use.
-func Derive(stack Stack) *Inventory {
-	has := &Inventory{inputs: stack.Inputs, stored: stack.Stored, checkpointed: stack.Checkpointed}
-	has.isFromGit, has.volumes, has.mayLackMounts = stack.IsFromGit, stack.Volumes, stack.MayLackMounts
+// newInventory returns what a stack has. The result refers to the specs, which must not change while it is in use.
+func newInventory(stack Stack) *inventory {
+	has := &inventory{Stack: stack}
 
 	routes := map[string][]exposure.Route{}
 	for _, r := range exposure.ListRoutes(slices.Collect(maps.Values(stack.Specs))...) {
@@ -154,9 +148,10 @@ func Derive(stack Stack) *Inventory {
 
 // Compare returns what a stack loses by a change, and what it takes from its neighbors. Likely causes come before their
 // effects: a missing .env before the route that it has named.
-func Compare(before, after *Inventory) []Change {
+func Compare(old, changed Stack) []Change {
+	before, after := newInventory(old), newInventory(changed)
 	return slices.Concat(
-		compareOrigins(before.inputs, after.inputs),
+		compareOrigins(before.Inputs, after.Inputs),
 		compareInputs(before, after),
 		findEmptiedValues(before, after),
 		compareData(before, after),
@@ -182,7 +177,7 @@ func (n Neighbor) describe() string {
 }
 
 // find returns the service with that name, or nil.
-func (v *Inventory) find(name string) *service {
+func (v *inventory) find(name string) *service {
 	i, ok := slices.BinarySearchFunc(v.services, name, func(s *service, name string) int {
 		return strings.Compare(s.name, name)
 	})
@@ -194,7 +189,7 @@ func (v *Inventory) find(name string) *service {
 
 // findSuccessors returns the services that take the place of old: itself, or, if it has left the files, the new
 // services that may be it under another name.
-func findSuccessors(old *service, before, after *Inventory) []*service {
+func findSuccessors(old *service, before, after *inventory) []*service {
 	if same := after.find(old.name); same != nil && !same.isLeftover {
 		return []*service{same}
 	}

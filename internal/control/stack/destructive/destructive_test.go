@@ -80,7 +80,7 @@ func addSetting(spec *swarm.ServiceSpec, word string) {
 // summarize returns the kinds of a change's losses, with ! for a severe one and * for a protected victim.
 func summarize(before, after Stack) string {
 	var kinds []string
-	for _, change := range Compare(Derive(before), Derive(after)) {
+	for _, change := range Compare(before, after) {
 		isRefused := func(c check.Caller) bool {
 			return Judge(c, []Change{change})[0].Severity == shoalapi.SeverityRefusal
 		}

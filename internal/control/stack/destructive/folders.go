@@ -14,8 +14,8 @@ import (
 
 // findAbandonedFolders finds the services that return, as after `compose down`, with a new ./ path and without one that
 // they had. Their old specs are gone, but the volumes remember who has used them.
-func findAbandonedFolders(before, after *Inventory) (found []Change) {
-	lastUsed := listLastUsed(before.volumes)
+func findAbandonedFolders(before, after *inventory) (found []Change) {
+	lastUsed := listLastUsed(before.Volumes)
 	for _, s := range after.services {
 		if before.find(s.name) != nil {
 			continue
@@ -93,6 +93,6 @@ func (s *service) mounts(volume string) bool {
 	return false
 }
 
-func (v *Inventory) mounts(volume string) bool {
+func (v *inventory) mounts(volume string) bool {
 	return slices.ContainsFunc(v.services, func(s *service) bool { return s.mounts(volume) })
 }

@@ -60,18 +60,18 @@ func MissingFiles(paths []string) []Change {
 	})
 }
 
-func compareInputs(before, after *Inventory) (found []Change) {
-	if after.inputs == nil {
+func compareInputs(before, after *inventory) (found []Change) {
+	if after.Inputs == nil {
 		return nil
 	}
-	if before.inputs != nil {
-		found = slices.Concat(findUnsetVariables(before.inputs, after.inputs),
-			findFallbackToDotEnv(before.inputs, after.inputs), compareServiceEnvFiles(before, after))
+	if before.Inputs != nil {
+		found = slices.Concat(findUnsetVariables(before.Inputs, after.Inputs),
+			findFallbackToDotEnv(before.Inputs, after.Inputs), compareServiceEnvFiles(before, after))
 	}
 	found = append(found, findLocalAdditions(before, after)...)
 
 	var overridden []string
-	for _, v := range after.inputs.Variables {
+	for _, v := range after.Inputs.Variables {
 		if v.OverridesStored {
 			overridden = append(overridden, v.Name)
 		}
@@ -87,16 +87,16 @@ func compareInputs(before, after *Inventory) (found []Change) {
 
 // findLocalAdditions finds the variables that the deployer's copy of an env file adds to what the swarm stores for that
 // file. The copy may be one for development. What the last deploy has taken from its copy too does not count.
-func findLocalAdditions(before, after *Inventory) (found []Change) {
-	isLastDeployUnknown := before.inputs == nil && len(before.services) > 0
-	if after.isFromGit || isLastDeployUnknown {
+func findLocalAdditions(before, after *inventory) (found []Change) {
+	isLastDeployUnknown := before.Inputs == nil && len(before.services) > 0
+	if after.IsFromGit || isLastDeployUnknown {
 		return nil
 	}
 
-	had, has := listLocalNames(cmp.Or(before.inputs, &cluster.Inputs{})), listLocalNames(after.inputs)
-	stored := cluster.VariableSet{Variables: after.stored}
+	had, has := listLocalNames(cmp.Or(before.Inputs, &cluster.Inputs{})), listLocalNames(after.Inputs)
+	stored := cluster.VariableSet{Variables: after.Stored}
 	for _, file := range sortedKeys(has) {
-		if !slices.ContainsFunc(after.stored, func(v cluster.Variable) bool { return v.File == file }) {
+		if !slices.ContainsFunc(after.Stored, func(v cluster.Variable) bool { return v.File == file }) {
 			continue
 		}
 
@@ -240,7 +240,7 @@ func findMissingFile(before, after *cluster.Inputs) string {
 
 // compareServiceEnvFiles finds the variables that a service loses because its env_file no longer has them. An entry
 // that has left the Compose file was removed on purpose.
-func compareServiceEnvFiles(before, after *Inventory) (found []Change) {
+func compareServiceEnvFiles(before, after *inventory) (found []Change) {
 	dropped := map[string]bool{}
 	for _, old := range before.services {
 		if s := after.find(old.name); s != nil {
@@ -253,15 +253,15 @@ func compareServiceEnvFiles(before, after *Inventory) (found []Change) {
 		}
 	}
 
-	for _, old := range before.inputs.EnvFiles {
+	for _, old := range before.Inputs.EnvFiles {
 		isSame := func(f cluster.InputFile) bool { return f.IsForServices && f.Path == old.Path }
-		i := slices.IndexFunc(after.inputs.EnvFiles, isSame)
+		i := slices.IndexFunc(after.Inputs.EnvFiles, isSame)
 		if i < 0 {
 			continue
 		}
 
 		gone := slices.DeleteFunc(slices.Clone(old.Names), func(name string) bool {
-			return !dropped[name] || slices.Contains(after.inputs.EnvFiles[i].Names, name)
+			return !dropped[name] || slices.Contains(after.Inputs.EnvFiles[i].Names, name)
 		})
 		found = appendForNames(found, gone, Change{
 			Code:   check.OtherValues,
@@ -276,7 +276,7 @@ func compareServiceEnvFiles(before, after *Inventory) (found []Change) {
 
 // findEmptiedValues finds the environment variables that become empty. It compares only the specs, so it also covers
 // stacks without recorded inputs, and a CI system that turns a missing secret into an empty string.
-func findEmptiedValues(before, after *Inventory) (found []Change) {
+func findEmptiedValues(before, after *inventory) (found []Change) {
 	for _, old := range before.services {
 		s := after.find(old.name)
 		if s == nil {

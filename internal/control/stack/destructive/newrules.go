@@ -29,7 +29,7 @@ func markNewRules(old, s *service, found ...Change) []Change {
 
 // findAddedUnderNewRules finds the services that are added to a stack whose other services all keep their earlier
 // rules, as by `compose run`. Nothing shows whether they get the volumes and secrets that the others have.
-func findAddedUnderNewRules(before, after *Inventory) (found []Change) {
+func findAddedUnderNewRules(before, after *inventory) (found []Change) {
 	isAdded := func(s *service) bool { return before.find(s.name) == nil }
 	hasNewRules := func(s *service) bool { return !cluster.HasEarlierRules(s.spec.Labels) }
 	others := slices.DeleteFunc(slices.Clone(after.services), isAdded)

@@ -53,7 +53,7 @@ func DescribeWidenings(
 }
 
 // findUnhidden finds the routes that the label shoal.edge=false has kept from the edge, as for an internal Traefik.
-func findUnhidden(before, after *Inventory) (found []Change) {
+func findUnhidden(before, after *inventory) (found []Change) {
 	for _, s := range after.services {
 		old := before.find(s.name)
 		if old == nil || old.spec.Labels[labels.Edge] == "" || labels.WantEdge(old.spec.Labels) {

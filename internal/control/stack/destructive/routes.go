@@ -17,7 +17,7 @@ func hasAddress(routes []exposure.Route, address string) bool {
 }
 
 // compareRoutes finds the addresses that the stack no longer serves.
-func compareRoutes(before, after *Inventory) (found []Change) {
+func compareRoutes(before, after *inventory) (found []Change) {
 	var remaining []exposure.Route
 	for _, s := range after.services {
 		remaining = append(remaining, s.routes...)
@@ -51,7 +51,7 @@ func compareRoutes(before, after *Inventory) (found []Change) {
 
 // findSharedRoutes finds the new routes that a leftover or a neighbor has too. The edge would split the visitors
 // between both, or send all to one.
-func findSharedRoutes(before, after *Inventory) (found []Change) {
+func findSharedRoutes(before, after *inventory) (found []Change) {
 	for _, s := range after.services {
 		had := cmp.Or(before.find(s.name), &service{}).routes
 		added := slices.DeleteFunc(slices.Clone(s.routes), func(r exposure.Route) bool {

@@ -29,10 +29,8 @@ func nameDeployKey(stack string) string {
 
 // EnsureDeployKey returns the public half of a stack's deploy key, and creates the key if there is none.
 func (c *Controller) EnsureDeployKey(ctx context.Context, stack string) (*shoalapi.DeployKey, error) {
-	if who, ok := roles.PersonFrom(ctx); ok {
-		if err := who.Check(roles.Deploy, stack); err != nil {
-			return nil, err
-		}
+	if err := roles.Require(ctx, roles.Deploy, stack); err != nil {
+		return nil, err
 	}
 
 	err := c.control.InOneGroup(ctx, func(ctx context.Context, d control.Draft) error {

@@ -49,11 +49,8 @@ func (c *Controller) SetStackMaintenance(
 	name string,
 	r shoalapi.StackMaintenanceRequest,
 ) (*shoalapi.StackMaintenance, error) {
-	m, err := c.control.ActiveManager()
+	m, err := c.control.ManagerFor(ctx, roles.Operate, name)
 	if err != nil {
-		return nil, err
-	}
-	if err := roles.Require(ctx, roles.Operate, name); err != nil {
 		return nil, err
 	}
 

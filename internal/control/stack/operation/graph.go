@@ -1,7 +1,6 @@
 package operation
 
 import (
-	"cmp"
 	"slices"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -29,12 +28,10 @@ func newServiceSet(services []*cluster.Service) serviceSet {
 }
 
 func newGraph(snap *store.Snapshot, stack string) *graph {
-	services := slices.Clone(snap.StackServices(stack))
-	slices.SortFunc(services, func(a, b *cluster.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
 	return &graph{
 		snap:     snap,
 		stack:    stack,
-		services: services,
+		services: snap.StackServices(stack),
 		needs:    map[string][]depends.Need{},
 	}
 }
@@ -42,7 +39,7 @@ func newGraph(snap *store.Snapshot, stack string) *graph {
 // find returns the service with a name of the Compose file, a full name or a container_name, or nil.
 func (g *graph) find(name string) *cluster.Service {
 	for _, full := range []string{g.stack + "_" + name, name} {
-		if s, exists := g.snap.ServiceByName(full); exists && s.Spec.Labels[cluster.LabelStack] == g.stack {
+		if s, exists := g.snap.StackService(g.stack, full); exists {
 			return s
 		}
 	}

@@ -277,7 +277,7 @@ func (s *BackupSearch) mayBeInRemoval(state KnownState, lastSeen time.Time) bool
 	if !exists || state.Snap == s.Live || lastSeen.Sub(state.At) > longestRemoval {
 		return false
 	}
-	return len(state.Snap.StackServices(s.Stack)) < len(readSpecs(live))
+	return len(state.Snap.StackServices(s.Stack)) < len(history.ReadRevision(live).Services)
 }
 
 func (s *BackupSearch) hasRevisionUntilEnd(snap *store.Snapshot) bool {
@@ -343,7 +343,7 @@ func (s *BackupSearch) chooseRevision() *savedRevision {
 
 	slices.SortStableFunc(all, func(a, b *savedRevision) int { return b.config.CreatedAt.Compare(a.config.CreatedAt) })
 	for _, r := range all {
-		if !data.Lacks(r.mark) || !readSpecs(r.config).HasMigrations() {
+		if !data.Lacks(r.mark) || !rollout.Specs(history.ReadRevision(r.config).Services).HasMigrations() {
 			return r
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/drift"
+	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/strlist"
@@ -150,11 +151,12 @@ func (h *History) findKeptCode(revisionID string, state *cluster.StackState) map
 		code := cluster.CodeOf(&ran)
 		hasKeptIt := func(o cluster.Outcome) bool {
 			if config, exists := store.Get[*cluster.Config](h.snap, o.ID); exists && !o.WasLive {
-				return cluster.CodeOf(new(readSpecs(config)[name])) == code
+				return cluster.CodeOf(new(history.ReadRevision(config).Services[name])) == code
 			}
 			return o.KeptCode[name] == code
 		}
-		if code == cluster.CodeOf(new(readSpecs(revision)[name])) || !slices.ContainsFunc(h.outcomes, hasKeptIt) {
+		if code == cluster.CodeOf(new(history.ReadRevision(revision).Services[name])) ||
+			!slices.ContainsFunc(h.outcomes, hasKeptIt) {
 			continue
 		}
 

@@ -12,17 +12,10 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/control/stack/rollout"
 )
 
 // findStack returns a stack's record, or an empty one. The caller must not change it.
 func findStack(snap *store.Snapshot, name string) *cluster.Stack {
 	stack, _ := store.Get[*cluster.Stack](snap, name)
 	return cmp.Or(stack, &cluster.Stack{ID: name})
-}
-
-// readSpecs returns the specs of a revision. Anybody can give a config the label, so other data has none.
-func readSpecs(revision *cluster.Config) rollout.Specs {
-	r, _ := cluster.ParseRevision(&revision.Spec)
-	return r.Services
 }

@@ -194,7 +194,8 @@ func (h *History) newSetAsidePoint(e setAsideEntry, r shoalapi.StackRestore) (*P
 func (h *History) newPointOfCode(data cluster.SetAsideData) (*Point, error) {
 	revisionID, state, note := data.RevisionID, h.stack.FindState(data.State), ""
 	if config, exists := store.Get[*cluster.Config](h.snap, h.stack.LastServed().ID); exists && revisionID == "" {
-		revisionID, state = config.ID, new(history.DescribeState(h.snap, h.stack.ID, readSpecs(config)))
+		revisionID, state = config.ID, new(history.DescribeState(h.snap, h.stack.ID,
+			history.ReadRevision(config).Services))
 		note = "Shoal has no record of the code that ran with this data. " +
 			"The services keep today's code and settings, which may not fit it."
 	}
