@@ -222,10 +222,10 @@ test-affected: ## the long tests that your changes can affect: SINCE=origin/main
 LONG_LAB = SHOAL_REQUIRE_LAB=1 $(FULL_SIZE) CGO_ENABLED=0 $(CRUN) go test -trimpath -count=1 -v -timeout 0
 
 projects: prereqs bin/docker build images bin/software/.made-long clients ## five ordinary projects, beside Compose: RUN=shoal/node picks some
-	$(LONG_LAB) ./lab -run 'TestOrdinaryProjects/$(value RUN)'
+	$(LONG_LAB) ./test/e2e/deploy -run 'TestOrdinaryProjects/$(value RUN)'
 
 year-count: prereqs build images ## 300 deploys to one small server, on which nothing may grow
-	$(LONG_LAB) ./lab -exec '$(CURDIR)/$(LAB) apart' -run TestYearByCount
+	$(LONG_LAB) ./test/e2e/cluster -exec '$(CURDIR)/$(LAB) apart' -run TestYearByCount
 
 DAYS ?= 730
 
@@ -238,12 +238,12 @@ aws-template: bin/cfn/node_modules ## AWS's own validator on dist/aws.yaml
 hosts-emulated: root prereqs build images ## one story on each kind of host, in an emulator: ROW=arm64 picks one
 	@$(MAKE) --no-print-directory compile programs TARGETS='linux/amd64 linux/arm64'
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 qemu-system-aarch64:qemu-system-arm debootstrap:debootstrap depmod:kmod
-	@sh lab/debian/run.sh hosts$(ROW:%=/%)
+	@sh test/debian/run.sh hosts$(ROW:%=/%)
 
 cloud-smoke: ## shoal cloud on YOUR ACCOUNT, which bills it: PROVIDER=hetzner LARGER=TYPE
 	@[ -x bin/client/shoal-cloud ] || { echo "First run: make client" >&2; exit 1; }
 	@PATH="$(CURDIR)/bin/client:$$PATH" \
-		RECORDING="$(or $(RECORDING),bin/cloud-$(PROVIDER)-$$(date +%Y%m%d-%H%M%S).jsonl)" sh lab/cloud-smoke.sh
+		RECORDING="$(or $(RECORDING),bin/cloud-$(PROVIDER)-$$(date +%Y%m%d-%H%M%S).jsonl)" sh test/e2e/cloud/smoke.sh
 
 cloud-replay: toolchain ## where the mocks differ from a run of cloud-smoke: RECORDING=FILE
 	@[ -f "$(RECORDING)" ] || { echo "Add RECORDING=FILE, with a file from make cloud-smoke." >&2; exit 1; }
@@ -266,7 +266,7 @@ soak-stacks: ## fresh random histories of a stack: SEEDS=500 FIRST=number
 debian: prereqs build host-programs bin/nfpm images software ## real systems, in an emulator: RUN=machines, features, takeover or year
 	@$(NEED) qemu-system-x86_64:qemu-system-x86 debootstrap:debootstrap
 	@$(GOBUILD) -o bin/ ./dist/site/mksite
-	@sh lab/debian/run.sh $(or $(RUN),machines features takeover year)
+	@sh test/debian/run.sh $(or $(RUN),machines features takeover year)
 
 ##@ Measure and record
 
@@ -286,7 +286,7 @@ cost-systemd: prereqs bin/systemd-host build host-programs images software docke
 	go run ./bench/cmd/bench -systemd -runs $(RUNS) -base '$(BASE)' -only '^($(ONLY))$$'
 
 picture: prereqs bin/sshd build images ## record the README's picture, and time its commands
-	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURE=$(CURDIR)/docs/up.svg go test ./lab -run 'TestPicture$$' -count=1 -v
+	SHOAL_REQUIRE_LAB=1 SHOAL_PICTURE=$(CURDIR)/docs/up.svg go test ./test/e2e/manual -run 'TestPicture$$' -count=1 -v
 
 screenshots: web-tools ## the console's pictures in docs/console
 	@$(NEED) /usr/share/fonts/opentype/inter:fonts-inter

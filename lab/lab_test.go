@@ -22,13 +22,14 @@ import (
 
 	"shoal.dev/shoal/lab"
 	"shoal.dev/shoal/lab/images"
+	"shoal.dev/shoal/test/e2e"
 	"shoal.dev/shoal/test/need"
 )
 
 // newDummyLab creates a lab under root whose hosts run this test binary as their daemon.
 func newDummyLab(t *testing.T, root string, nodes int) *lab.Lab {
 	t.Helper()
-	requireLab(t, nil)
+	e2e.RequireLab(t, nil)
 	t.Setenv(dummyEnv, "1")
 	l, err := lab.Open(root)
 	if err != nil {
@@ -255,7 +256,7 @@ func TestLab(t *testing.T) {
 		}
 
 		// ARP requests that failed while the link was cut are retried only after a second.
-		eventually(t, 20*time.Second, "it is reached again", func(ctx context.Context) error {
+		e2e.Eventually(t, 20*time.Second, "it is reached again", func(ctx context.Context) error {
 			c, err := dialDummy(ctx, l, 2)
 			if err == nil {
 				c.Close()
@@ -266,7 +267,7 @@ func TestLab(t *testing.T) {
 	})
 
 	t.Run("only the daemon dies", func(t *testing.T) {
-		pid, container := daemonPID(t, l, 2), containerPID(t, two)
+		pid, container := e2e.DaemonPID(t, l, 2), containerPID(t, two)
 		if err := l.Start(ctx, 2); err == nil {
 			t.Error("a host that runs can be started")
 		}
@@ -275,7 +276,7 @@ func TestLab(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		eventually(t, 5*time.Second, "the daemon is gone", func(context.Context) error {
+		e2e.Eventually(t, 5*time.Second, "the daemon is gone", func(context.Context) error {
 			if isRunning(pid) {
 				return errors.New("it runs")
 			}
@@ -296,7 +297,7 @@ func TestLab(t *testing.T) {
 	})
 
 	t.Run("power", func(t *testing.T) {
-		pid, container := daemonPID(t, l, 2), containerPID(t, two)
+		pid, container := e2e.DaemonPID(t, l, 2), containerPID(t, two)
 		before := countStarts(t, two)
 		conn, err := dialDummy(ctx, l, 2)
 		if err != nil {
@@ -363,7 +364,7 @@ func TestLab(t *testing.T) {
 	})
 
 	t.Run("down", func(t *testing.T) {
-		pids := []int{daemonPID(t, l, 1), containerPID(t, one), containerPID(t, two)}
+		pids := []int{e2e.DaemonPID(t, l, 1), containerPID(t, one), containerPID(t, two)}
 		freezer := filepath.Join("/sys/fs/cgroup/freezer", lab.CgroupRoot(), "node1", "c1", "freezer.state")
 		if err := os.WriteFile(freezer, []byte("FROZEN"), 0); err != nil && !os.IsNotExist(err) { // only v1 has it
 			t.Fatal(err)
@@ -410,7 +411,7 @@ func TestLab(t *testing.T) {
 // replaces that of another clone.
 func TestDeepClone(t *testing.T) {
 	first := newDummyLab(t, t.TempDir(), 1)
-	pid := daemonPID(t, first, 1)
+	pid := e2e.DaemonPID(t, first, 1)
 	deep := filepath.Join(t.TempDir(), strings.Repeat("d/", 20), strings.Repeat("e", 80))
 	if err := os.MkdirAll(deep, 0o755); err != nil {
 		t.Fatal(err)
@@ -445,7 +446,7 @@ func TestDeepClone(t *testing.T) {
 // TestFailedStart checks that a failed daemon start is reported with the end of its log, and that Down removes the
 // partial lab.
 func TestFailedStart(t *testing.T) {
-	requireLab(t, nil)
+	e2e.RequireLab(t, nil)
 	l, err := lab.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -485,15 +486,6 @@ func TestFailedStart(t *testing.T) {
 			t.Errorf("%q is not in the error:\n%v", w, err)
 		}
 	}
-}
-
-func daemonPID(t *testing.T, l *lab.Lab, n int) int {
-	t.Helper()
-	pid, err := l.DaemonPID(n)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pid
 }
 
 func hostState(t *testing.T, l *lab.Lab, n int) string {

@@ -1,7 +1,6 @@
 package lab_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -12,11 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
-
-	"shoal.dev/shoal/lab"
-	"shoal.dev/shoal/test/need"
-	"shoal.dev/shoal/test/testsize"
 )
 
 // dummyEnv makes the test binary stand in for shoald, for tests of the lab itself.
@@ -25,15 +19,6 @@ const dummyEnv = "SHOAL_LAB_DUMMY"
 func TestMain(m *testing.M) {
 	if os.Getenv(dummyEnv) != "" {
 		if err := runDummyDaemon(); err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-
-		return
-	}
-
-	if root := os.Getenv(cloudEnv); root != "" {
-		if err := runCloud(root, os.Args[1:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -155,44 +140,4 @@ func startDummyContainer(dir, cgroup string) error {
 	}
 
 	return os.WriteFile(filepath.Join(dir, "container"), fmt.Append(nil, container.Process.Pid), 0o644)
-}
-
-// requireLab skips the test without root or with -short. If l is not nil, its binaries must also be built.
-func requireLab(t *testing.T, l *lab.Lab) {
-	t.Helper()
-	need.Root(t)
-	if l == nil {
-		return
-	}
-
-	if err := l.CheckBuilt(); err != nil {
-		need.Missing(t, "%v", err)
-	}
-}
-
-// allowForLoad returns the time that something may take which takes at most limit on a quiet machine. Only a run at
-// full size holds the swarm to the limit itself.
-func allowForLoad(limit time.Duration) time.Duration {
-	if testsize.IsFull() {
-		return limit
-	}
-	return limit + 90*time.Second
-}
-
-// eventually fails the test unless cond returns nil within timeout.
-func eventually(t *testing.T, timeout time.Duration, what string, cond func(context.Context) error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), allowForLoad(timeout))
-	defer cancel()
-	defer logSlow(t, time.Now(), what)
-	if err := lab.WaitPatiently(ctx, what, cond); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// logSlow logs a step that took a second or more, to show where the lab's tests spend their time.
-func logSlow(t *testing.T, since time.Time, what string) {
-	if took := time.Since(since); took >= time.Second {
-		t.Logf("%.1f s: %s", took.Seconds(), what)
-	}
 }

@@ -12,7 +12,7 @@ import (
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 )
 
-// The engine's tests freeze containers on the host's cgroups, which may be v1; see lab/debian/volumes.sh.
+// The engine's tests freeze containers on the host's cgroups, which may be v1; see test/debian/volumes.sh.
 func TestFreezerOnCgroup2(t *testing.T) {
 	dir, err := os.MkdirTemp("/sys/fs/cgroup", "freezer")
 	cmd := exec.CommandContext(t.Context(), "sleep", "600")

@@ -24,6 +24,10 @@ import (
 
 // TestReplay makes the calls of a recording again, on a mock, and names each call that the mock answers differently.
 // make cloud-replay runs it.
+//
+// It compares each call's result, each command's last view of the servers, and the kinds of request and response in the
+// whole run. It does not compare IDs, prices, pages, throttling or durations, and does not repeat what the servers or a
+// person did to the account.
 func TestReplay(t *testing.T) {
 	path := os.Getenv("SHOAL_CLOUD_REPLAY")
 	if path == "" {

@@ -2,7 +2,7 @@
 // alters one key or value of a Compose file or an env file, or one CMD, USER or COPY instruction of a Dockerfile.
 //
 // The package knows the syntax of these files and nothing of their meaning, so it also makes the mistakes that nobody
-// has thought of. The lab's TestMutations deploys them.
+// has thought of. TestMutations deploys them.
 package mutants
 
 import (

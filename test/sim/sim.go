@@ -4,6 +4,30 @@
 // One seed determines every event, and the invariants are checked after every log entry. A run is exactly repeatable.
 // It must be inside a testing/synctest bubble, whose clock it advances by sleeping. The daemon does not import this
 // package.
+//
+// Together with package swarm and the end-to-end tests, it checks these invariants:
+//
+//  1. No acknowledged write is lost or applied twice, and no read through a manager with a leader misses one.
+//  2. No two managers apply different entries at one index, and all end with identical records.
+//  3. A slot has one task that should run, apart from what start-first allows and a successor that waits for its stop.
+//     Task states never go back, except the desired state of a task that is taken back when its node returns. No host
+//     runs two containers of one slot.
+//  4. No address, port or node index is held twice. A freed address is not reused while a node routes to it.
+//  5. No task runs where constraints, resources or availability forbid it, except while it is being moved.
+//  6. No healthy task is stopped because a manager restarted, was replaced or lost its quorum.
+//  7. Planning an already planned state yields no changes.
+//  8. A task that follows its data finds the last write, unless a recovery went back to a copy. Under a lease, only its
+//     primary node writes.
+//  9. Two tasks of one slot never write to one followed volume.
+//  10. The newest data of a volume leaves the disks only by a disk's fault or a person's word, and no task runs on an
+//     empty folder in its place.
+//  11. No replica starts from a new template before its pre-start hooks have succeeded. A hook runs once for an update,
+//     and takes no traffic.
+//  12. An image of the swarm that is in use is never given up, and has three copies again after a node is lost.
+//  13. No replica gets a template before its canaries are promoted. Only a user or a lack of room keeps canaries
+//     waiting.
+//  14. An update stops a healthy task only when the node of its successor has the image and has created the container.
+//     The exception is a subnet with no free address.
 package sim
 
 import (

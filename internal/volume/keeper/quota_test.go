@@ -17,7 +17,7 @@ import (
 	"shoal.dev/shoal/internal/engine/volume"
 )
 
-// These tests need a -keeper.dir with project quotas; see lab/debian/volumes.sh.
+// These tests need a -keeper.dir with project quotas; see test/debian/volumes.sh.
 
 // newLimitedSwarm returns a swarm whose volume has a quota of 4 MiB and was seeded from an image.
 func newLimitedSwarm(t *testing.T) *testSwarm {

@@ -9,7 +9,7 @@ import (
 	"shoal.dev/shoal/lab"
 )
 
-var errNoCommand = errors.New("name the command to run, as in: lab apart go test ./lab -run TestEdge")
+var errNoCommand = errors.New("name the command to run, as in: lab apart go test ./test/e2e/network -run TestEdge")
 
 func apartCmd(fs *flag.FlagSet) action {
 	return func(ctx context.Context, l *lab.Lab) error {

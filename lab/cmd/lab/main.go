@@ -108,7 +108,7 @@ func commands() []command {
 		{"quickstart", "deploy the example on a new lab, and print its address and the console's", quickstartCmd},
 		{"console", "print a new link to the console of the first host", consoleCmd},
 		{"forward", "serve a published port on 127.0.0.1 (started by quickstart)", forwardCmd},
-		{"apart", "run a command whose labs are its own: lab apart go test ./lab -run TestEdge", apartCmd},
+		{"apart", "run a command whose labs are its own: lab apart go test ./test/e2e/network -run TestEdge", apartCmd},
 		{"supervise", "be the first process of such a command (started by apart)", superviseCmd},
 		{"images", "build the registry's images as OCI layouts", imagesCmd},
 		{"software", "build images of nginx, Redis, PostgreSQL, MariaDB and WordPress", softwareCmd},

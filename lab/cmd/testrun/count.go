@@ -172,9 +172,6 @@ func (c *counter) addResult(result string, k testKey) {
 	if i := strings.IndexAny(dir, ":,"); i >= 0 { // the rest tells the jobs of one package apart
 		dir = dir[:i]
 	}
-	if dir == "shoal.dev/shoal" { // go test names the root's package by its path, and a job by its directory
-		dir = "."
-	}
 
 	c.results = append(c.results, fmt.Sprintln(result, dir, k.test))
 }

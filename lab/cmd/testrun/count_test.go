@@ -113,13 +113,13 @@ func TestCICountsEachTestOnce(t *testing.T) {
 	dir, args := t.TempDir(), []string{"-f", "../../../.ci/count.awk"}
 	for speed, events := range map[string][]event{
 		quick: {
-			{Action: "pass", Package: "shoal.dev/shoal", Test: "TestStyle"},
+			{Action: "pass", Package: "shoal.dev/shoal/test/arch", Test: "TestStyle"},
 			{Action: "pass", Package: "shoal.dev/shoal/p", Test: "TestRacy"},
 			{Action: "fail", Package: "shoal.dev/shoal/p", Test: "TestShort"},
 			{Action: "skip", Package: "shoal.dev/shoal/lab", Test: "TestEdge"},
 		},
 		usual: {
-			{Action: "pass", Package: ".", Test: "TestStyle"},
+			{Action: "pass", Package: "test/arch", Test: "TestStyle"},
 			{Action: "pass", Package: "p", Test: "TestRacy"},
 			{Action: "pass", Package: "p", Test: "TestShort"},
 			{Action: "pass", Package: "p", Test: "TestBubble/a"},

@@ -1,8 +1,8 @@
 // Command testrun runs the repository's tests at one of four speeds, and counts the results. The Makefile calls it;
 // docs/internals/testing.md describes the speeds.
 //
-// The lab's tests mostly wait. So each gets a lab of its own, and several run at once, beside the other packages. Tests
-// that cannot have the race detector get a job of their own: those of files tagged !race.
+// The end-to-end tests mostly wait. So each gets a lab of its own, and several run at once, beside the other packages.
+// Tests that cannot have the race detector get a job of their own: those of files tagged !race.
 //
 // Each leaf test or subtest counts once. A package that fails to build or crashes counts as one failure. The last
 // line of output is "N passed, N failed, N skipped". The exit code is 1 if anything failed or nothing ran.

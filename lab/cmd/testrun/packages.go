@@ -22,7 +22,7 @@ import (
 type pkg struct {
 	dir        string // below the root
 	base       string // the last part of its import path, after which go test names its program
-	namesakes  int    // how many packages before it have the same base
+	namesakes  int    // see countNamesakes
 	tests      []string
 	noRace     []string // those of tests that a race build leaves out
 	concurrent bool     // the package or its tests start goroutines or guard against them
@@ -42,13 +42,13 @@ func listPackages(ctx context.Context) ([]pkg, error) {
 	}
 
 	var all []pkg
-	bases := map[string]int{}
 	for d := json.NewDecoder(bytes.NewReader(out)); ; {
 		var listed struct {
 			Dir, ImportPath                    string
 			GoFiles, TestGoFiles, XTestGoFiles []string
 		}
 		if err := d.Decode(&listed); errors.Is(err, io.EOF) {
+			countNamesakes(all)
 			return all, nil
 		} else if err != nil {
 			return nil, fmt.Errorf("go list: %w", err)
@@ -66,9 +66,21 @@ func listPackages(ctx context.Context) ([]pkg, error) {
 
 		if len(p.tests) > 0 {
 			p.base = path.Base(listed.ImportPath)
-			p.namesakes = bases[p.base]
-			bases[p.base]++
 			all = append(all, p)
+		}
+	}
+}
+
+// countNamesakes numbers the packages that have the same base, so that their programs get different directories. Those
+// that need labs come first. One command then builds them all, and the first lab does not wait for a second command.
+func countNamesakes(packages []pkg) {
+	counts := map[string]int{}
+	for _, labs := range []bool{true, false} {
+		for i := range packages {
+			if p := &packages[i]; needsLab(p.dir) == labs {
+				p.namesakes = counts[p.base]
+				counts[p.base]++
+			}
 		}
 	}
 }

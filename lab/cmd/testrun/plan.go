@@ -18,6 +18,7 @@ const (
 
 const (
 	labDir    = "lab"
+	e2eDir    = "test/e2e"
 	twinDir   = "compat/twin"
 	clientDir = "cmd/shoal"
 	pagesTest = "TestPages"
@@ -66,7 +67,12 @@ func (j job) runs(name string) bool {
 	return slices.Contains(j.tests, top)
 }
 
-func (j job) isLab() bool { return j.pkg.dir == labDir || j.pkg.dir == twinDir }
+func (j job) isLab() bool { return needsLab(j.pkg.dir) }
+
+// needsLab reports whether each test of the package in dir gets a lab of its own.
+func needsLab(dir string) bool {
+	return dir == labDir || dir == twinDir || strings.HasPrefix(dir, e2eDir+"/")
+}
 
 // computingDirs have packages whose tests mostly compute, and start no daemon, edge or shim that would inherit GOGC.
 var computingDirs = []string{
@@ -212,7 +218,8 @@ func planAlone(p pkg, tests []string, below string) []job {
 	return jobs
 }
 
-// splitLab returns a job for each test of the lab and for each page. below selects among the tests' subtests.
+// splitLab returns a job for each test of a package that needs labs, and for each page. below selects among the
+// tests' subtests.
 func splitLab(whole job, tests []string, below string, pages []string) []job {
 	var jobs []job
 	add := func(name, run string, tests ...string) {

@@ -68,6 +68,34 @@ func exampleSuite(race bool) suite {
 	}
 }
 
+func TestSubjectsGetLabsAndOneBuild(t *testing.T) {
+	s := suite{packages: []pkg{
+		{dir: "internal/volume", base: "volume", tests: []string{"TestUnit"}},
+		{dir: "test/e2e/deploy", base: "deploy", tests: []string{"TestA", "TestB"}},
+		{dir: "test/e2e/volume", base: "volume", tests: []string{"TestC"}},
+	}}
+	countNamesakes(s.packages)
+	jobs, err := s.planJobs(usual, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var got []string
+	for _, j := range jobs {
+		got = append(got, fmt.Sprint(j.name, " ", j.isLab(), " ", j.program()))
+	}
+
+	want := []string{
+		"internal/volume false bin/tests/plain1/volume.test",
+		"test/e2e/deploy:TestA true bin/tests/plain0/deploy.test",
+		"test/e2e/deploy:TestB true bin/tests/plain0/deploy.test",
+		"test/e2e/volume:TestC true bin/tests/plain0/volume.test",
+	}
+	if d := cmp.Diff(want, got); d != "" {
+		t.Error(d)
+	}
+}
+
 func TestPlanJobs(t *testing.T) {
 	const labSkip = ` skip=^TestChaos$|^TestPages$/^zones$`
 	tests := []struct {

@@ -226,6 +226,10 @@ func (r *dataRun) runRandomSteps(rng *rand.Rand) {
 	}
 }
 
+// TestTheLastCopyIsNeverLost mixes faults of disks, hosts and clocks with a user's commands, while each task writes a
+// rising number. An oracle reads all disks after every write. A task must find the last write, or exactly what the
+// replica had that took over. After each round the user follows the advice of `volume ls --swarm`, and every slot must
+// write again. Backups are not simulated.
 func TestTheLastCopyIsNeverLost(t *testing.T) {
 	from, n := *first, *dataSeeds
 	switch {
