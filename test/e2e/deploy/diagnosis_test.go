@@ -37,7 +37,7 @@ var beginnersMistakes = []struct {
 	{
 		stack:   "localhost",
 		keys:    `command: "wget http://127.0.0.1:5432"`,
-		cause:   "localhost is that container itself",
+		cause:   "Connection refused",
 		isInLog: true,
 	},
 }

@@ -95,5 +95,5 @@ func TestDeploysSurviveTheRegistry(t *testing.T) {
 
 	setFault(lab.RegistryFault{})
 	f.Write(".dockerignore", "version")
-	deploy("build: .", false, "version is excluded by")
+	deploy("build: .", false, "not found")
 }

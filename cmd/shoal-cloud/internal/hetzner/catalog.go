@@ -12,6 +12,7 @@ import (
 	"github.com/hetznercloud/hcloud-go/v2/hcloud"
 
 	"shoal.dev/shoal/cmd/internal/cloud"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 const (
@@ -89,13 +90,9 @@ func (p *Provider) readCatalog(ctx context.Context, pr *project) (*catalog, erro
 // IP best to its home location.
 func (c *catalog) compareOffers(a, b offer) int {
 	isHome := func(o offer) bool { return c.address != nil && o.location == c.address.HomeLocation.Name }
-	return cmp.Or(cmp.Compare(a.Monthly, b.Monthly), preferTrue(isHome(a), isHome(b)),
-		preferTrue(a.isRecommended, b.isRecommended), cmp.Compare(a.location, b.location), cmp.Compare(a.Type, b.Type))
-}
-
-func preferTrue(a, b bool) int {
-	rank := map[bool]int{false: 1}
-	return rank[a] - rank[b]
+	return cmp.Or(cmp.Compare(a.Monthly, b.Monthly), order.TrueFirst(isHome(a), isHome(b)),
+		order.TrueFirst(a.isRecommended, b.isRecommended), cmp.Compare(a.location, b.location),
+		cmp.Compare(a.Type, b.Type))
 }
 
 // admits reports whether the swarm can have a new server in a location. A floating IP cannot leave its network zone.
@@ -146,7 +143,8 @@ func (c *catalog) listAlternatives(serverType, location string) []offer {
 	})
 	slices.SortStableFunc(fitting, func(a, b offer) int {
 		shortfall := func(o offer) float64 { return max(0, wanted.MemoryGB-o.MemoryGB) }
-		return cmp.Or(preferTrue(a.Type == serverType, b.Type == serverType), cmp.Compare(shortfall(a), shortfall(b)))
+		return cmp.Or(order.TrueFirst(a.Type == serverType, b.Type == serverType),
+			cmp.Compare(shortfall(a), shortfall(b)))
 	})
 
 	var elsewhere, here []offer

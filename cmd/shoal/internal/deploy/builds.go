@@ -99,9 +99,6 @@ func (m images) build(ctx context.Context, checkFirst func() error) error {
 		}
 	}
 
-	if !m.opts.onlyBuilds && !m.opts.onlyCompares {
-		warnOfHiddenFiles(ctx, m.session, m.stack, m.before, plan.Jobs)
-	}
 	return nil
 }
 

@@ -47,7 +47,6 @@ func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 	p.warnOfProductionValues(ctx)
 	warnOfSkippedMigrations(p.out, p.stack, p.before, p.scope.skippedMigrations)
 	warnOfStaleEnvMounts(p.out, p.stack)
-	warnOfBalancerDelay(ctx, p.session, p.stack, p.before)
 	p.images().warnOfDeletedDigests(ctx)
 
 	review, err := p.reviewPlan(ctx, newConsent(p.opts, p.before))

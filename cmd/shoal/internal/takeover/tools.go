@@ -9,13 +9,9 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// testedTools holds the ends of the names of the images whose programs docs/guides/scripts.md lists as run.
-var testedTools = []string{"cadvisor", "logspout", "portainer-ce", "portainer/agent", "prometheus", "traefik"}
-
 var (
 	dockerSocketPath = regexp.MustCompile(`^(/var)?/run/docker\.sock$`)
 	containerdPath   = regexp.MustCompile(`^((/var)?/run(/docker)?|/var/lib)/containerd(/|$)`)
-	tagAndDigest     = regexp.MustCompile(`[:@][^/]*$`)
 )
 
 // describeTool returns remarks on a member's binds of Docker's and containerd's paths.
@@ -46,14 +42,6 @@ func describeTool(m *member) (remarks fleet.Remarks) {
 		return remarks
 	}
 
-	image := "/" + tagAndDigest.ReplaceAllString(m.Image.Name, "")
-	verdict := "this tool is not tested with Shoal"
-	for _, tool := range testedTools {
-		if strings.HasSuffix(image, "/"+tool) {
-			verdict = tool + " is tested with Shoal"
-		}
-	}
-
-	remarks.Add(fleet.Note, m.Name, "%s; %s", strings.Join(effects, ", and "), verdict)
+	remarks.Add(fleet.Note, m.Name, "%s; see 'shoal docs scripts'", strings.Join(effects, ", and "))
 	return remarks
 }

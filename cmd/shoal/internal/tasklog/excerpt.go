@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// TailLines is how many of a log's last lines are shown if they hold the error.
-	TailLines = 5
+	// tailLines is how many of a log's last lines are shown if they hold the error.
+	tailLines = 5
 	// shortTailLines is how many are shown after errors that stand further up.
 	shortTailLines = 2
 	// maxErrors is how many different errors are shown. One failure often has several, as Java's "Caused by".
@@ -20,17 +20,8 @@ const (
 )
 
 var (
-	// exceptionLine matches the line with which a runtime states an uncaught error.
-	exceptionLine = regexp.MustCompile(strings.Join([]string{
-		`(^|[\s'"])[\w.$\\]*(Error|Exception|ImproperlyConfigured)( \[\w+\])?(: |\s*$)`, // Python, Node, Java, PHP
-		`\([A-Z][\w:]*(Error|Exception|Errno::\w+)\w*\)\s*$`,                            // Ruby
-		`(Fatal|Parse) error: `,  // PHP
-		`^(panic|fatal error): `, // Go
-	}, "|"))
-	// errorLine matches a log entry of a high severity.
-	errorLine = regexp.MustCompile(`(?i)\b(error|fatal|panic|emerg|crit|critical|severe)\b`)
-	// frameLine matches a line of a stack trace, or of the source code in it, which may name errors too.
-	frameLine = regexp.MustCompile(`^(\s+(at |from |File "|raise |except |throw )|#\d+ )`)
+	// errorLine matches a line that reports an error. It skips indented lines, which belong to a stack trace.
+	errorLine = regexp.MustCompile(`(?i)^(\S.*)?(error|exception|fatal|panic|emerg|crit|critical|severe)\b`)
 
 	digits = regexp.MustCompile(`\d+`)
 )
@@ -38,20 +29,14 @@ var (
 // chooseLines returns the lines of a log that are worth showing: the last ones, and the errors above them. A program
 // prints its stack trace or its farewell after the error, so the last lines alone often say nothing.
 func chooseLines(lines []string) (chosen []string) {
-	errors := findErrors(lines, exceptionLine)
-	if len(errors) == 0 {
-		errors = findErrors(lines, errorLine)
-	}
+	errors := findErrors(lines)
 
-	tailStart := max(0, len(lines)-TailLines)
+	tailStart := max(0, len(lines)-tailLines)
 	isShown := map[int]bool{}
 	if len(errors) > 0 && errors[0] < tailStart {
 		tailStart = len(lines) - shortTailLines
 		for _, i := range errors {
 			isShown[i] = true
-			if place := findPlace(lines, i); place >= 0 {
-				isShown[place] = true
-			}
 		}
 	}
 
@@ -72,13 +57,13 @@ func chooseLines(lines []string) (chosen []string) {
 	return chosen
 }
 
-// findErrors returns the ascending indexes of the last lines that match a pattern. A program that tries again repeats
+// findErrors returns the ascending indexes of the last lines that report errors. A program that tries again repeats
 // its error with another time or PID, so of such lines only the last counts.
-func findErrors(lines []string, pattern *regexp.Regexp) (indexes []int) {
+func findErrors(lines []string) (indexes []int) {
 	isSeen := map[string]bool{}
 	for i, line := range slices.Backward(lines) {
 		line = line[:min(len(line), maxLineLength)]
-		if !pattern.MatchString(line) || frameLine.MatchString(line) {
+		if !errorLine.MatchString(line) {
 			continue
 		}
 
@@ -90,20 +75,4 @@ func findErrors(lines []string, pattern *regexp.Regexp) (indexes []int) {
 
 	slices.Reverse(indexes)
 	return indexes
-}
-
-// findPlace returns the index of the innermost frame of the error at index i, or -1. Python prints that frame a few
-// lines above the error, and the others right below it.
-func findPlace(lines []string, i int) int {
-	const pythonFrameLines = 3 // the place, its source and a line of carets
-
-	for j := i - 1; j >= max(0, i-pythonFrameLines); j-- {
-		if strings.HasPrefix(lines[j], `  File "`) {
-			return j
-		}
-	}
-	if i+1 < len(lines) && frameLine.MatchString(lines[i+1]) {
-		return i + 1
-	}
-	return -1
 }

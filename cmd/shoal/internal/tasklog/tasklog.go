@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,15 +30,6 @@ const (
 	readTimeout = 2 * time.Second
 )
 
-// A line of a log that matches both patterns reports a failed connection to the container itself.
-var (
-	namesLoopback   = regexp.MustCompile(`\blocalhost\b|\b127\.0\.0\.1\b|[^\w:]::1\b`)
-	namesFailedDial = regexp.MustCompile(`(?i)refused|(cannot|can't|could not|failed to|unable to) connect`)
-)
-
-const localhostHint = "In a container, localhost is that container itself. To reach another service, " +
-	"use its name in the Compose file as the host name."
-
 // Read returns the excerpt of a task's log as it is shown. It returns "" if the log cannot be read, as by a viewer.
 func Read(ctx context.Context, api client.APIClient, task string) string {
 	return ReadUntil(ctx, api, task, time.Time{})
@@ -49,7 +39,7 @@ func Read(ctx context.Context, api client.APIClient, task string) string {
 func ReadUntil(ctx context.Context, api client.APIClient, task string, until time.Time) string {
 	log, isWhole := readTail(ctx, api, task, searchedLines, until)
 	if !isWhole {
-		log, _ = readTail(ctx, api, task, TailLines, until)
+		log, _ = readTail(ctx, api, task, tailLines, until)
 	}
 	return Quote(log)
 }
@@ -126,22 +116,14 @@ func decodeStream(stream []byte) string {
 	return out.String()
 }
 
-// Quote marks each line of a log's excerpt as a program's output, and adds a hint if the program has failed to connect
-// to localhost.
+// Quote returns the excerpt of a log, with each line marked as a program's output.
 func Quote(log string) string {
 	log = string(logquery.StripColors([]byte(log))) // they would hide the words that mark an error
 
 	var quoted strings.Builder
-	dialsLoopback := false
 	for _, line := range chooseLines(slices.Collect(strings.Lines(log))) {
 		fmt.Fprintln(&quoted, progress.Quote(line))
-		if namesLoopback.MatchString(line) && namesFailedDial.MatchString(line) {
-			dialsLoopback = true
-		}
 	}
 
-	if dialsLoopback {
-		fmt.Fprintln(&quoted, progress.Wrap("  "+localhostHint, "  "))
-	}
 	return quoted.String()
 }

@@ -10,20 +10,6 @@ import (
 	"github.com/moby/moby/client"
 )
 
-func TestLogOfARefusedLocalhostGetsAHint(t *testing.T) {
-	for log, want := range map[string]bool{
-		"dial tcp 127.0.0.1:5432: connect: connection refused":                  true,
-		"Error: connect ECONNREFUSED ::1:6379":                                  true,
-		"Can't connect to MySQL server on 'localhost'":                          true,
-		"dial tcp [fd00::1]:5432: connection refused":                           false,
-		"listening on localhost:80\ndial tcp 10.0.1.2:5432: connection refused": false,
-	} {
-		if got := strings.Contains(Quote(log), "that container itself"); got != want {
-			t.Errorf("%q has the hint: got %t, want %t", log, got, want)
-		}
-	}
-}
-
 // frames returns a stack trace that pushes whatever precedes it out of the last lines.
 func frames(line string) string { return strings.Repeat(line+"\n", 12) }
 
@@ -118,7 +104,7 @@ func FuzzExcerptIsShortAndPrintable(f *testing.F) {
 		f.Add(c.log)
 	}
 	f.Fuzz(func(t *testing.T, log string) {
-		const mostLines = 4*maxErrors + TailLines + 3 // each error has a place and two omissions; the hint is wrapped
+		const mostLines = 2*maxErrors + tailLines // each error is followed by an omission
 
 		got := Quote(log)
 		if strings.Count(got, "\n") > mostLines || strings.ContainsAny(got, "\x1b\r") {

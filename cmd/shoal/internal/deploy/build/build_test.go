@@ -328,14 +328,11 @@ func TestWarningsAboutFiles(t *testing.T) {
 		"Dockerfile":   "FROM a\nCOPY . .",
 		".env":         "A=1",
 		"keys/db":      "hunter2",
-		"start.sh":     "#!/bin/sh\r\n",
 	})
 
 	_, printed := s.deploy(t)
-	for _, want := range []string{"can copy .env, keys/db into the image", "save start.sh with LF"} {
-		if !strings.Contains(printed, want) {
-			t.Errorf("got %s, want %s", printed, want)
-		}
+	if want := "can copy .env, keys/db into the image"; !strings.Contains(printed, want) {
+		t.Errorf("got %s, want %s", printed, want)
 	}
 }
 

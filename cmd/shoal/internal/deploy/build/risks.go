@@ -1,7 +1,6 @@
 package build
 
 import (
-	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -36,27 +35,15 @@ var (
 	repositoryKey = regexp.MustCompile(`^(.*/)?keys/[0-9a-f]{64}$`)
 )
 
-// findRisks returns warnings about the files of the tree that are unlikely to be meant for an image as they are.
-func (f *folder) findRisks(tree *source.Tree, secretFiles []string) (warnings []string) {
-	if secrets := f.findSecrets(tree, secretFiles); len(secrets) > 0 {
-		listed := text.ListSome(secrets, shownSecrets)
-		warnings = append(warnings, fmt.Sprintf("the Dockerfile can copy %s into the image, which lies on the nodes' "+
-			"disks: list files with secrets in %s", listed, source.ShortPath(f.ignorePath)))
+// describeSecrets returns a warning about the secrets that the build can copy into its image, or "".
+func (f *folder) describeSecrets(tree *source.Tree, secretFiles []string) string {
+	secrets := f.findSecrets(tree, secretFiles)
+	if len(secrets) == 0 {
+		return ""
 	}
 
-	var scripts []string
-	for _, e := range tree.Entries {
-		isScript := path.Ext(e.Path) == ".sh" || strings.Contains(path.Base(e.Path), "entrypoint")
-		if e.Mode.IsRegular() && isScript && len(scripts) < 3 && hasWindowsShebang(filepath.Join(f.dir, e.Path)) {
-			scripts = append(scripts, f.show(e.Path))
-		}
-	}
-	if len(scripts) > 0 {
-		warnings = append(warnings, fmt.Sprintf("Linux cannot start a script with the line ends of Windows: "+
-			"save %s with LF", strings.Join(scripts, ", ")))
-	}
-
-	return warnings
+	return fmt.Sprintf("the Dockerfile can copy %s into the image, which lies on the nodes' disks: "+
+		"list files with secrets in %s", text.ListSome(secrets, shownSecrets), source.ShortPath(f.ignorePath))
 }
 
 // show returns a path of the context as the user would type it.
@@ -122,12 +109,6 @@ func mayHoldKey(e source.Entry) bool {
 	return !slices.ContainsFunc(strings.Split(dir, "/"), func(part string) bool {
 		return slices.Contains(foreignFolders, part)
 	})
-}
-
-// hasWindowsShebang reports whether a file names its interpreter in a line that ends with CR LF.
-func hasWindowsShebang(name string) bool {
-	line, _, _ := bytes.Cut(readHead(name, 256), []byte("\n"))
-	return bytes.HasPrefix(line, []byte("#!")) && bytes.HasSuffix(line, []byte("\r"))
 }
 
 // readHead returns the first bytes of a file. The upload reports a file that cannot be read.

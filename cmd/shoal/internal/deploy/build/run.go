@@ -90,11 +90,10 @@ func (p *Plan) runJob(ctx context.Context, j *Job, out *progress.Printer) (*shoa
 		if err := each.folder.checkWithheld(each.tree, p.options.Withheld); err != nil {
 			return nil, err
 		}
-		for _, warning := range each.folder.findRisks(each.tree, p.options.Stack.SecretFiles()) {
-			if !slices.Contains(p.warned, warning) {
-				p.warned = append(p.warned, warning)
-				out.Warnf("%s", warning)
-			}
+		warning := each.folder.describeSecrets(each.tree, p.options.Stack.SecretFiles())
+		if warning != "" && !slices.Contains(p.warned, warning) {
+			p.warned = append(p.warned, warning)
+			out.Warnf("%s", warning)
 		}
 	}
 
@@ -335,8 +334,7 @@ func (j *Job) explain(err error, node shoalapi.Builder) error {
 		at = compose.Position{File: source.ShortPath(j.folder.dockerfilePath), Line: failure.Line}
 	}
 
-	advice := cmp.Or(j.adviseOnSwarmImage(failure.Message, node.Name), j.adviseOnIgnoredPath(failure.BuildFailure))
-	message := cmp.Or(advice, failure.Message)
+	message := cmp.Or(j.adviseOnSwarmImage(failure.Message, node.Name), failure.Message)
 	headline := errorAt(at, j.section, "the build failed on %s%s: %s", node.Name, where, message)
 	lines := []string{headline.Error()}
 	if failure.Step != "" {

@@ -119,7 +119,7 @@ func (o *Options) findFiles(hasName bool) error {
 			return nil
 		}
 		if absolute == filepath.Dir(absolute) {
-			return explainNoProject()
+			return ErrNoProject
 		}
 
 		absolute = filepath.Dir(absolute)

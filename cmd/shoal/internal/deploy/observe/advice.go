@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -55,8 +53,6 @@ func (r Snapshot) advise(stack shoalapi.Stack, stuck []serviceView) string {
 		lines = append(lines, fmt.Sprintf("The swarm goes on with revision %d.", r.submitted.Number))
 	}
 
-	lines = append(lines, r.offerSetupJobs()...)
-
 	isBroken := func(name string) bool { return name == r.outcome.Service || slices.Contains(down, name) }
 	f := failure{
 		name:          r.stack,
@@ -83,23 +79,6 @@ func (r Snapshot) advise(stack shoalapi.Stack, stuck []serviceView) string {
 		lines = append(lines, adviceToFix)
 	}
 	return strings.Join(lines, "\n")
-}
-
-// offerSetupJobs returns the advice on the finished jobs whose servers have got new tasks. No rollback runs them again.
-func (r Snapshot) offerSetupJobs() (lines []string) {
-	for _, job := range r.submitted.SetupJobs {
-		hasRunAgain := slices.ContainsFunc(r.findService(job.Name).tasks, func(t swarm.Task) bool {
-			return t.CreatedAt.After(r.began)
-		})
-		if hasRunAgain || !r.findService(job.Server).hasRunningTaskSince(r.began) {
-			continue
-		}
-
-		reason := fmt.Sprintf("The new task of %s may lack what %s has set up.", job.Server, job.Name)
-		command := advice.Command{"compose", "start", strings.TrimPrefix(job.Name, r.stack+"_")}
-		lines = append(lines, progress.Wrap(reason, ""), command.Offer("To run that job again"))
-	}
-	return lines
 }
 
 // groupByVersion returns the services that have never started, those that have kept an earlier version, and those that

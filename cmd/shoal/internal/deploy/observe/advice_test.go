@@ -208,19 +208,3 @@ func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
 		}
 	}
 }
-
-func TestAFailureNamesTheSetupJobOfAReplacedServer(t *testing.T) {
-	for created, isNamed := range map[time.Duration]bool{time.Second: true, -time.Hour: false} {
-		r := Snapshot{stack: "shop", began: time.Now()}
-		r.outcome.Number, r.outcome.State, r.outcome.WentBack = 2, cluster.RevisionFailed, true
-		r.submitted.SetupJobs = []shoalapi.SetupJob{{Name: "shop_setup", Server: "shop_redis"}}
-
-		task := swarm.Task{Status: swarm.TaskStatus{State: swarm.TaskStateRunning}}
-		task.CreatedAt = r.began.Add(created)
-		r.services = []serviceView{{StackService: shoalapi.StackService{Name: "shop_redis"}, tasks: []swarm.Task{task}}}
-
-		if got := r.advise(shoalapi.Stack{}, nil); strings.Contains(got, "\n  shoal compose start setup\n") != isNamed {
-			t.Errorf("got\n%s\nwant the job named: %t", got, isNamed)
-		}
-	}
-}

@@ -13,21 +13,15 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/tasklog"
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-const (
-	// reportTimeout limits the time spent explaining a failed wait.
-	reportTimeout = 10 * time.Second
-	// unhealthyContainer ends the error of a task that has failed its health check, as in Docker.
-	unhealthyContainer = "unhealthy container"
-)
+// reportTimeout limits the time spent explaining a failed wait.
+const reportTimeout = 10 * time.Second
 
 // explain prints why the revision is not live, and returns the error that ends the command.
 func (r *rollout) explain(ctx context.Context, cause error) error {
@@ -131,14 +125,11 @@ func (r *rollout) explainTasks(
 	fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, s.ServiceStatus.RunningTasks, s.Wanted())
 	findings := slices.Concat(view.Findings, view.EarlyFindings) // the wait is over, even if the start is not late
 	r.printFindings(ctx, w, api, findings)
-	if r.mayAwaitSetup(view, findings) {
-		fmt.Fprintln(w, progress.Wrap(setupHint, "  "))
-	}
 	if slices.ContainsFunc(findings, status.IsCause) {
 		return
 	}
 
-	// The tasks are merely starting, or the daemon is of a version that makes no diagnosis.
+	// No finding explains the wait, so show where each task stands.
 	if reason := cluster.RoomWait(s.UpdateStatus); reason != "" {
 		fmt.Fprintln(w, progress.Wrap("  its update waits for room: "+reason, "    "))
 	}
@@ -171,39 +162,6 @@ func (r *rollout) explainTasks(
 		seen[reason] = true
 		fmt.Fprintf(w, "  %s is %s: %s\n", describeTask(ctx, api, name, t), t.Status.State, reason)
 		fmt.Fprint(w, r.readNewLogLines(ctx, api, t.ID, time.Time{}))
-		printFailedCheck(ctx, w, api, t)
-	}
-}
-
-// printFailedCheck prints the last result of the health check that has ended a task or keeps it from running, if that
-// can be read. Its output is in no log.
-func printFailedCheck(ctx context.Context, w io.Writer, api client.APIClient, t swarm.Task) {
-	isUnhealthy := strings.HasSuffix(t.Status.Err, unhealthyContainer)
-	if t.Status.ContainerStatus == nil || !isUnhealthy && t.Status.State != swarm.TaskStateStarting {
-		return
-	}
-
-	node, err := daemon.NewClient(api, shoalapi.HeaderNode, t.NodeID)
-	if err != nil {
-		return
-	}
-	defer node.Close()
-
-	found, err := node.ContainerInspect(ctx, t.Status.ContainerStatus.ContainerID, client.ContainerInspectOptions{})
-	state := found.Container.State
-	if err != nil || state == nil || state.Health == nil || len(state.Health.Log) == 0 {
-		return
-	}
-
-	last := state.Health.Log[len(state.Health.Log)-1]
-	if last.ExitCode == 0 {
-		return
-	}
-
-	fmt.Fprintf(w, "  its health check has failed: exit %d\n", last.ExitCode)
-	lines := slices.Collect(strings.Lines(last.Output))
-	for _, line := range lines[max(0, len(lines)-tasklog.TailLines):] {
-		fmt.Fprintln(w, progress.Quote(line))
 	}
 }
 

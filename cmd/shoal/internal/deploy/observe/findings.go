@@ -153,12 +153,6 @@ func (r *rollout) printFindings(ctx context.Context, w io.Writer, api client.API
 		}
 
 		fmt.Fprint(w, r.readNewLogLines(ctx, api, f.TaskID, r.findLogEnd(f)))
-
-		// A node of an older version does not report the output of a health check, so ask for it.
-		if f.Kind == cluster.FindingExit || f.Kind == cluster.FindingWaiting {
-			found, _ := api.TaskInspect(ctx, f.TaskID, client.TaskInspectOptions{}) // a zero task prints nothing
-			printFailedCheck(ctx, w, api, found.Task)
-		}
 	}
 }
 
