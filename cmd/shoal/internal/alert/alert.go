@@ -53,7 +53,7 @@ func newList(short string, run func(ctx context.Context, format string) error) *
 func newSettingsList[T any](c commands, short, path string, printText func(io.Writer, []T)) *cobra.Command {
 	return newList(short, func(ctx context.Context, format string) error {
 		var all []T
-		body, err := c.get(ctx, path, &all)
+		body, err := daemon.GetJSON(ctx, c.Cli, path, &all)
 		if err != nil {
 			return err
 		}
@@ -74,10 +74,6 @@ func (c commands) newRemove(argument, short string, pattern shoalapi.Pattern) *c
 			return err
 		},
 	}
-}
-
-func (c commands) get(ctx context.Context, path string, out any) (body []byte, err error) {
-	return daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxListBytes, out)
 }
 
 // change sends spec, then prints name or, if that is empty, the ID in the response.

@@ -19,7 +19,7 @@ func (c commands) newAlertList() *cobra.Command {
 	var all bool
 	cmd := newList("List alerts and their causes", func(ctx context.Context, format string) error {
 		var list cluster.AlertList
-		body, err := c.get(ctx, fmt.Sprint(shoalapi.PathAlerts, "?all=", all), &list)
+		body, err := daemon.GetJSON(ctx, c.Cli, fmt.Sprint(shoalapi.PathAlerts, "?all=", all), &list)
 		if err != nil {
 			return err
 		}

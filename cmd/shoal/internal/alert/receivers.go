@@ -83,7 +83,7 @@ func (c commands) saveReceiver(ctx context.Context, path string, spec cluster.Re
 
 func (c commands) findReceiver(ctx context.Context, ref string) (*cluster.ReceiverStatus, error) {
 	var all []cluster.ReceiverStatus
-	if _, err := c.get(ctx, shoalapi.PathReceivers, &all); err != nil {
+	if _, err := daemon.GetJSON(ctx, c.Cli, shoalapi.PathReceivers, &all); err != nil {
 		return nil, err
 	}
 

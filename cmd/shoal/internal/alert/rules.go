@@ -69,7 +69,7 @@ func (c commands) saveRule(ctx context.Context, path string, spec cluster.AlertR
 
 func (c commands) findRule(ctx context.Context, name string) (*cluster.AlertRuleStatus, error) {
 	var rules []cluster.AlertRuleStatus
-	if _, err := c.get(ctx, shoalapi.PathRules, &rules); err != nil {
+	if _, err := daemon.GetJSON(ctx, c.Cli, shoalapi.PathRules, &rules); err != nil {
 		return nil, err
 	}
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 
 	"github.com/containerd/errdefs"
 	"github.com/spf13/cobra"
@@ -14,8 +13,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
-
-const maxDiskReportBytes = 16 << 20
 
 // explainDisk adds the whole data directory to `system df`, whose table lacks logs and Shoal's own data.
 func (c *Cli) explainDisk(df *cobra.Command) {
@@ -28,7 +25,7 @@ func (c *Cli) explainDisk(df *cobra.Command) {
 		}
 
 		var report shoalapi.DiskReport
-		_, err := daemon.DoJSON(cmd.Context(), c, http.MethodGet, shoalapi.PathDisk, maxDiskReportBytes, &report)
+		_, err := daemon.GetJSON(cmd.Context(), c, shoalapi.PathDisk, &report)
 		switch {
 		case errdefs.IsNotFound(err), errdefs.IsNotImplemented(err): // the daemon is Docker's
 			return tableErr

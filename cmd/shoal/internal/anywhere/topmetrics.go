@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -19,12 +18,8 @@ import (
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
-const (
-	// metricsQuery asks for the last few measurements, as one point.
-	metricsQuery = shoalapi.PathMetrics + "?of=tasks&since=30s&points=1&measure=cpu,memory,received,sent"
-	// maxMetricsResponse is in bytes.
-	maxMetricsResponse = 64 << 20
-)
+// metricsQuery asks for the last few measurements, as one point.
+const metricsQuery = shoalapi.PathMetrics + "?of=tasks&since=30s&points=1&measure=cpu,memory,received,sent"
 
 // measureByMetrics returns a measurer of the tasks that the user sees.
 func measureByMetrics(dockerCLI command.Cli) measurer {
@@ -42,7 +37,7 @@ func measureByMetrics(dockerCLI command.Cli) measurer {
 		}
 
 		var result usage.Result
-		_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, metricsQuery, maxMetricsResponse, &result)
+		_, err = daemon.GetJSON(ctx, dockerCLI, metricsQuery, &result)
 		if err != nil {
 			return nil, err
 		}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
@@ -37,7 +36,7 @@ type Trial struct {
 // Fetch asks the leader about a service's canaries. It returns nil if no update with canaries is under way.
 func Fetch(ctx context.Context, cli command.Cli, service string) (p *cluster.CanaryProgress, err error) {
 	path := shoalapi.PathServiceCanary.For(service)
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &p)
+	_, err = daemon.GetJSON(ctx, cli, path, &p)
 	return p, err
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 	"unicode"
@@ -45,6 +46,22 @@ func DoJSON(
 	}
 
 	return body, nil
+}
+
+// GetJSON is [DoJSON] for a GET request, with the limit [MaxLongResponse].
+func GetJSON(ctx context.Context, cli command.Cli, path string, out any) (body []byte, err error) {
+	return DoJSON(ctx, cli, http.MethodGet, path, MaxLongResponse, out)
+}
+
+// PrintList fetches the list at path, and prints it like [Print].
+func PrintList[T any](ctx context.Context, cli command.Cli, path, format string, table func(io.Writer, []T)) error {
+	var all []T
+	body, err := GetJSON(ctx, cli, path, &all)
+	if err != nil {
+		return err
+	}
+
+	return Print(cli, format, body, func(w io.Writer) { table(w, all) }, all...)
 }
 
 // AddFormatFlag adds the --format flag, whose value is meant for [Print].

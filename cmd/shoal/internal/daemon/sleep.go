@@ -14,14 +14,13 @@ import (
 
 const (
 	sleepPollInterval = 50 * time.Millisecond
-	maxSleepSize      = 1 << 20
 	// maxWakeWait covers the wait for memory and the start, after each of which the swarm gives up by itself.
 	maxWakeWait = 2*sleep.MaxWakeTime + MaxSilence
 )
 
 // FetchSleep returns the sleep of a stack.
 func FetchSleep(ctx context.Context, cli command.Cli, stack string) (state shoalapi.StackSleep, err error) {
-	_, err = DoJSON(ctx, cli, http.MethodGet, shoalapi.PathStackSleep.For(stack), maxSleepSize, &state)
+	_, err = GetJSON(ctx, cli, shoalapi.PathStackSleep.For(stack), &state)
 	return state, WithoutPreamble(err)
 }
 

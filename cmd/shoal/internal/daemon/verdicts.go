@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"strings"
 	"time"
@@ -14,11 +13,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const (
-	// verdictsTimeout keeps a command from waiting long for what it can do without.
-	verdictsTimeout = 5 * time.Second
-	maxVerdictsSize = 64 << 20
-)
+// verdictsTimeout keeps a command from waiting long for what it can do without.
+const verdictsTimeout = 5 * time.Second
 
 // FetchVerdicts returns the verdicts on the services of a stack or, if that is "", on all. It returns nothing if the
 // manager does not answer, or has no leader to confirm them.
@@ -28,7 +24,7 @@ func FetchVerdicts(ctx context.Context, cli command.Cli, stack string) (verdicts
 
 	ctx, staleWarning := RecordStale(ctx)
 	path := shoalapi.PathVerdicts + "?stack=" + url.QueryEscape(stack)
-	_, err := DoJSON(ctx, cli, http.MethodGet, path, maxVerdictsSize, &verdicts)
+	_, err := GetJSON(ctx, cli, path, &verdicts)
 	if err != nil || staleWarning.Load() != nil {
 		return nil
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -33,7 +32,7 @@ func readAhead(ctx context.Context, dryRunCLI *dryrun.Cli, stack string) {
 	cli, api := dryRunCLI.Cli, dryRunCLI.Client()
 	get := func(path string) func(context.Context) {
 		return func(ctx context.Context) {
-			_, _ = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, new(any))
+			_, _ = daemon.GetJSON(ctx, cli, path, new(any))
 		}
 	}
 

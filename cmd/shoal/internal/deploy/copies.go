@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path"
 	"path/filepath"
@@ -48,7 +47,7 @@ func (p Project) planFiles(ctx context.Context) (planned projectFiles, err error
 
 	if len(planned.stack.Binds) > 0 {
 		volumes := &planned.stack.Volumes
-		_, err = daemon.DoJSON(ctx, p.cli, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, volumes)
+		_, err = daemon.GetJSON(ctx, p.cli, shoalapi.PathVolumes, volumes)
 		if err != nil {
 			return planned, err
 		}

@@ -30,7 +30,7 @@ const previewInterval = 100 * time.Millisecond
 
 // FetchPreview describes the preview with that stack.
 func FetchPreview(ctx context.Context, cli command.Cli, stack string) (p shoalapi.Preview, err error) {
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathPreview.For(stack), daemon.MaxLongResponse, &p)
+	_, err = daemon.GetJSON(ctx, cli, shoalapi.PathPreview.For(stack), &p)
 	return p, err
 }
 

@@ -35,7 +35,7 @@ func (s VariableStore) path() string {
 // Fetch returns the variables. Their values require the operator role.
 func (s VariableStore) Fetch(ctx context.Context, withValues bool) (stored shoalapi.Variables, err error) {
 	path := fmt.Sprintf("%s&values=%t", s.path(), withValues)
-	_, err = daemon.DoJSON(ctx, s.Cli, http.MethodGet, path, daemon.MaxLongResponse, &stored)
+	_, err = daemon.GetJSON(ctx, s.Cli, path, &stored)
 	return stored, daemon.WithoutPreamble(err)
 }
 

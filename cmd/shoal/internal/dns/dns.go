@@ -22,8 +22,6 @@ import (
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
-const maxStatusBytes = 16 << 20
-
 const originNotice = `Names below a proxied wildcard are proxied too. That serves only HTTP, and by default only one
 level below the zone. 'shoal dns ls' marks such names.
 The public TXT record _shoal.NAME shows the swarm's addresses, even if Cloudflare proxies NAME.
@@ -39,7 +37,7 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 
 func fetchStatus(ctx context.Context, dockerCLI command.Cli) (*cluster.DNSStatus, []byte, error) {
 	var status cluster.DNSStatus
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathDNS, maxStatusBytes, &status)
+	body, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathDNS, &status)
 	return &status, body, err
 }
 

@@ -28,7 +28,7 @@ func examineFirewall(ctx context.Context, cli command.Cli, nodeID string) ([]doc
 
 	var report doctor.Report
 	node := daemon.WithHeader(cli, http.Header{shoalapi.HeaderNode: {nodeID}})
-	_, err := daemon.DoJSON(ctx, node, http.MethodGet, shoalapi.PathDoctor+"?firewall=true", maxReportSize, &report)
+	_, err := daemon.GetJSON(ctx, node, shoalapi.PathDoctor+"?firewall=true", &report)
 	return report.Findings, err
 }
 

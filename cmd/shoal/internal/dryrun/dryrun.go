@@ -30,8 +30,6 @@ import (
 const (
 	// ExitChanges is the exit code of a plan that has changes. It is nonzero, as with terraform and diff.
 	ExitChanges = 2
-	// maxChangesSize is the read limit for the list of changes. A new service takes about 2,000 bytes.
-	maxChangesSize = 64 << 20
 	// discardTimeout limits the request that deletes the copy.
 	discardTimeout = 5 * time.Second
 )
@@ -158,7 +156,7 @@ func (c *Cli) listChanges(ctx context.Context, run func() error, o options) ([]s
 
 func (c *Cli) fetchChanges(ctx context.Context, id string, o options) (changes []shoalapi.DryRunChange, err error) {
 	path := fmt.Sprintf("%s?composekeys=true&readable=%t", shoalapi.PathDryRun.For(id), !o.exact)
-	_, err = daemon.DoJSON(ctx, c.Cli, http.MethodGet, path, maxChangesSize, &changes)
+	_, err = daemon.GetJSON(ctx, c.Cli, path, &changes)
 	for i, change := range changes {
 		if c.hidesValues {
 			hideValues(change)

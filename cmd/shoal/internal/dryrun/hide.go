@@ -2,7 +2,6 @@ package dryrun
 
 import (
 	"context"
-	"net/http"
 	"strings"
 
 	"github.com/moby/moby/client"
@@ -31,7 +30,7 @@ func (c *Cli) hideValuesOfStacks(ctx context.Context, changes []shoalapi.DryRunC
 		}
 
 		var stored shoalapi.Variables
-		_, _ = daemon.DoJSON(ctx, c.Cli, http.MethodGet, shoalapi.PathStackVariables.For(stack), maxChangesSize, &stored)
+		_, _ = daemon.GetJSON(ctx, c.Cli, shoalapi.PathStackVariables.For(stack), &stored)
 		if len(stored.Files) > 0 {
 			hideValues(change)
 		}

@@ -93,14 +93,7 @@ func newCertListCommand(dockerCLI command.Cli) *cobra.Command {
 		Short:   "List your own certificates",
 		Args:    cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var certs []shoalapi.EdgeCertificate
-			path := shoalapi.PathEdgeCertificates
-			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxStatusBytes, &certs)
-			if err != nil {
-				return err
-			}
-
-			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printCertificates(w, certs) }, certs...)
+			return daemon.PrintList(cmd.Context(), dockerCLI, shoalapi.PathEdgeCertificates, format, printCertificates)
 		},
 	}
 

@@ -5,12 +5,10 @@ package edge
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
@@ -62,10 +60,7 @@ func Settings(ctx context.Context, dockerCLI command.Cli) *cluster.EdgeSpec {
 
 func fetchStatus(ctx context.Context, dockerCLI command.Cli, path string) (*cluster.EdgeStatus, []byte, error) {
 	var status cluster.EdgeStatus
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxStatusBytes, &status)
-	if errdefs.IsNotFound(err) {
-		err = errors.New("the daemon's version has no edge: upgrade all managers first")
-	}
+	body, err := daemon.GetJSON(ctx, dockerCLI, path, &status)
 	return &status, body, err
 }
 

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
@@ -51,7 +50,7 @@ func Describe(ctx context.Context, cli command.Cli) (*shoalapi.SwarmEncryption, 
 	defer cancel()
 
 	var e shoalapi.SwarmEncryption
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathSwarmEncryption, daemon.MaxLongResponse, &e)
+	_, err := daemon.GetJSON(ctx, cli, shoalapi.PathSwarmEncryption, &e)
 	return &e, err
 }
 

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -25,9 +24,6 @@ import (
 	"shoal.dev/shoal/internal/lib/timespec"
 	"shoal.dev/shoal/internal/lib/usage"
 )
-
-// maxResponse is above the daemon's largest result, in bytes.
-const maxResponse = 64 << 20
 
 var errNeedsSince = errors.New("--until, --sort and --measure need --since, such as --since 1h")
 
@@ -207,7 +203,7 @@ func (s *section) fetch(ctx context.Context, cli command.Cli, name string, from,
 		}
 	}
 
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathMetrics+"?"+query.Encode(), maxResponse, &s.Result)
+	_, err := daemon.GetJSON(ctx, cli, shoalapi.PathMetrics+"?"+query.Encode(), &s.Result)
 
 	largestFirst := func(a, b usage.Series) int { return cmp.Compare(b.Summary[s.sort], a.Summary[s.sort]) }
 	slices.SortStableFunc(s.Series, largestFirst)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strings"
 
@@ -22,7 +21,7 @@ const figureHeads = "TASKS\tREQ/S\tERRORS\tP50\tP95"
 func showRequests(ctx context.Context, cli command.Cli, o options) error {
 	var res shoalapi.Requests
 	path := shoalapi.PathRequests + "?" + url.Values{"service": {o.name}}.Encode()
-	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, path, maxResponse, &res)
+	body, err := daemon.GetJSON(ctx, cli, path, &res)
 	if err != nil {
 		return err
 	}

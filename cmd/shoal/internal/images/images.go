@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -71,18 +70,12 @@ func chooseFormat(flags *pflag.FlagSet, args []string) (format string, err error
 
 // List returns the images that the swarm keeps.
 func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err error) {
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &all)
+	_, err = daemon.GetJSON(ctx, cli, shoalapi.PathImages, &all)
 	return all, err
 }
 
 func runList(ctx context.Context, cli command.Cli, format string) error {
-	var all []shoalapi.SwarmImage
-	body, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &all)
-	if err != nil {
-		return err
-	}
-
-	return daemon.Print(cli, format, body, func(w io.Writer) { printImages(w, all) }, all...)
+	return daemon.PrintList(ctx, cli, shoalapi.PathImages, format, printImages)
 }
 
 func printImages(w io.Writer, all []shoalapi.SwarmImage) {

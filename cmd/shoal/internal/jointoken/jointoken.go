@@ -26,8 +26,6 @@ import (
 	"shoal.dev/shoal/internal/lib/timespec"
 )
 
-const maxResponseBytes = 1 << 20
-
 type options struct {
 	once, list bool
 	lifetime   time.Duration
@@ -134,17 +132,11 @@ func findManagerAddress(ctx context.Context, dockerCLI command.Cli) string {
 }
 
 func listTokens(ctx context.Context, dockerCLI command.Cli, quiet bool) error {
-	var tokens []shoalapi.JoinTokenStatus
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathJoinTokens, maxResponseBytes, &tokens)
-	if err != nil {
-		return err
-	}
-
 	format := ""
 	if quiet {
 		format = "{{.ID}}"
 	}
-	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printTokens(w, tokens) }, tokens...)
+	return daemon.PrintList(ctx, dockerCLI, shoalapi.PathJoinTokens, format, printTokens)
 }
 
 func printTokens(w io.Writer, tokens []shoalapi.JoinTokenStatus) {

@@ -35,8 +35,6 @@ const (
 	exitTrouble = 2
 )
 
-const maxEdgeStatusBytes = 64 << 20
-
 const help = `Fetch the logs of a container
 
 With --swarm, search the logs of all tasks on all nodes, including removed
@@ -187,7 +185,7 @@ func hintAtAccessLog(ctx context.Context, dockerCLI command.Cli, query []string)
 	}
 
 	var edge cluster.EdgeStatus
-	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathEdge, maxEdgeStatusBytes, &edge)
+	_, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathEdge, &edge)
 	switch mode := edge.Spec.AccessLog; {
 	case err != nil || mode == httproute.LogAll:
 		return nil

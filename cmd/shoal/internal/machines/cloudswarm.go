@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -186,7 +185,7 @@ func (r *cloudRun) ListProtected(ctx context.Context) (protected []string, err e
 	for _, name := range stackNames(services) {
 		var stack shoalapi.Stack
 		path := shoalapi.PathStack.For(name)
-		_, err := daemon.DoJSON(ctx, r.manager(), http.MethodGet, path, daemon.MaxLongResponse, &stack)
+		_, err := daemon.GetJSON(ctx, r.manager(), path, &stack)
 		if err != nil {
 			return nil, err
 		}

@@ -3,7 +3,6 @@ package machines
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -55,7 +54,7 @@ func (u *upgradeRun) listRollouts(ctx context.Context) (names []string, _ error)
 	for _, name := range stackNames(services.Items) {
 		var stack shoalapi.Stack
 		path := shoalapi.PathStack.For(name) + "?brief=1"
-		if _, err := daemon.DoJSON(ctx, u.cli, http.MethodGet, path, daemon.MaxLongResponse, &stack); err != nil {
+		if _, err := daemon.GetJSON(ctx, u.cli, path, &stack); err != nil {
 			return nil, err
 		}
 

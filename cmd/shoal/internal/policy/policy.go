@@ -29,7 +29,7 @@ func AddCommands(root *cobra.Command, dockerCLI command.Cli) {
 }
 
 func fetchAll(ctx context.Context, dockerCLI command.Cli) (all []shoalapi.Policy, err error) {
-	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPolicies, maxListBytes, &all)
+	_, err = daemon.GetJSON(ctx, dockerCLI, shoalapi.PathPolicies, &all)
 	return all, err
 }
 

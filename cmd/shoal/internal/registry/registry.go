@@ -115,14 +115,7 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 		Short:   "List stored credentials and the services that use them",
 		Args:    cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var all []shoalapi.RegistryLogin
-			path := shoalapi.PathRegistryLogins
-			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxListBytes, &all)
-			if err != nil {
-				return err
-			}
-
-			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printLogins(w, all) }, all...)
+			return daemon.PrintList(cmd.Context(), dockerCLI, shoalapi.PathRegistryLogins, format, printLogins)
 		},
 	}
 

@@ -107,7 +107,7 @@ func FetchStatus(ctx context.Context, cli command.Cli) (s shoalapi.RestoreStatus
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathRestoreStatus, daemon.MaxLongResponse, &s)
+	_, err = daemon.GetJSON(ctx, cli, shoalapi.PathRestoreStatus, &s)
 	return s, err
 }
 

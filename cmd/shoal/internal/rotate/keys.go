@@ -116,7 +116,7 @@ func runKeys(ctx context.Context, dockerCLI command.Cli, o keysOptions) error {
 }
 
 func fetchRotation(ctx context.Context, dockerCLI command.Cli) (s shoalapi.KeyRotationStatus, err error) {
-	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathKeyRotation, maxResponseSize, &s)
+	_, err = daemon.GetJSON(ctx, dockerCLI, shoalapi.PathKeyRotation, &s)
 	return s, err
 }
 
@@ -161,7 +161,7 @@ func printNewKeys(ctx context.Context, dockerCLI command.Cli) error {
 	}
 
 	var places []cluster.BackupPlaceSpec
-	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPlaces, maxResponseSize, &places)
+	_, err = daemon.GetJSON(ctx, dockerCLI, shoalapi.PathPlaces, &places)
 	if err != nil {
 		return err
 	}

@@ -35,8 +35,6 @@ import (
 const (
 	// maxFileSize is the read limit for the new content, in bytes. The daemon's own limits are lower.
 	maxFileSize = 1 << 20
-	// maxResponseSize is the response's read limit. An updated service takes about 30 bytes.
-	maxResponseSize = 16 << 20
 
 	toVersionFlag = "to-version"
 )
@@ -136,7 +134,7 @@ the old value, rotate again` + wayBack + `.`,
 func findEarlierVersion(ctx context.Context, dockerCLI command.Cli, name string, number uint64) (string, error) {
 	var all []shoalapi.FileVersion
 	path := shoalapi.PathSecretVersions.For(name)
-	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxResponseSize, &all); err != nil {
+	if _, err := daemon.GetJSON(ctx, dockerCLI, path, &all); err != nil {
 		return "", err
 	}
 
@@ -256,7 +254,7 @@ func newVersionsCommand(dockerCLI command.Cli, kind string, pattern shoalapi.Pat
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var all []shoalapi.FileVersion
 			path := pattern.For(args[0])
-			body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, maxResponseSize, &all)
+			body, err := daemon.GetJSON(cmd.Context(), dockerCLI, path, &all)
 			if err != nil {
 				return err
 			}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
@@ -13,9 +12,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
-
-// maxScaleSize is the response's read limit. Ten decisions take about 1,500 bytes.
-const maxScaleSize = 1 << 20
 
 func newAutoscaleCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -39,7 +35,7 @@ decisions with their reasons.`,
 func runAutoscale(ctx context.Context, dockerCLI command.Cli, name, format string) error {
 	var s shoalapi.ServiceScale
 	path := shoalapi.PathServiceAutoscale.For(name)
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxScaleSize, &s)
+	body, err := daemon.GetJSON(ctx, dockerCLI, path, &s)
 	if err != nil {
 		return err
 	}

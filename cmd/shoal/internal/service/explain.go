@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -24,9 +23,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
-
-// maxExplanationSize is the response's read limit. A node takes about 300 bytes.
-const maxExplanationSize = 64 << 20
 
 func newExplainCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -72,7 +68,7 @@ func runExplain(ctx context.Context, dockerCLI command.Cli, name, format string)
 func fetchExplanation(ctx context.Context, dockerCLI command.Cli, name string) (*cluster.Explanation, []byte, error) {
 	var e cluster.Explanation
 	path := shoalapi.PathServiceExplain.For(name)
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxExplanationSize, &e)
+	body, err := daemon.GetJSON(ctx, dockerCLI, path, &e)
 	return &e, body, err
 }
 

@@ -18,9 +18,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// maxSchedulesSize is the response's read limit. A service with its runs takes about 2,000 bytes.
-const maxSchedulesSize = 64 << 20
-
 func newScheduleCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
@@ -52,7 +49,7 @@ func runSchedule(ctx context.Context, dockerCLI command.Cli, name, format string
 		into = &all[0]
 	}
 
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxSchedulesSize, into)
+	body, err := daemon.GetJSON(ctx, dockerCLI, path, into)
 	if err != nil {
 		return err
 	}

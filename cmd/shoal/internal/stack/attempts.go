@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -22,7 +21,7 @@ import (
 )
 
 func fetchFollowing(ctx context.Context, dockerCLI command.Cli, stack string) (f shoalapi.Following, err error) {
-	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathFollow.For(stack), daemon.MaxLongResponse, &f)
+	_, err = daemon.GetJSON(ctx, dockerCLI, shoalapi.PathFollow.For(stack), &f)
 	return f, err
 }
 
@@ -106,7 +105,7 @@ func streamLog(ctx context.Context, dockerCLI command.Cli, stack, attempt string
 		path := shoalapi.PathFollowLog.For(stack) + "?" + query.Encode()
 
 		var part shoalapi.FollowLog
-		if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, &part); err != nil {
+		if _, err := daemon.GetJSON(ctx, dockerCLI, path, &part); err != nil {
 			return false, err
 		}
 		if dropped := part.Offset - offset; dropped > 0 {

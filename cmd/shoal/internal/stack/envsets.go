@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 
 	"github.com/spf13/cobra"
 
@@ -33,7 +32,7 @@ func addAllStacksFlag(ls *cobra.Command, dockerCLI *dryrun.Cli) {
 func listVariableSets(cmd *cobra.Command, dockerCLI *dryrun.Cli) error {
 	var sets []shoalapi.VariableSetSummary
 	path := string(shoalapi.PathVariableSets)
-	body, err := daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, &sets)
+	body, err := daemon.GetJSON(cmd.Context(), dockerCLI, path, &sets)
 	if err != nil {
 		return daemon.WithoutPreamble(err)
 	}

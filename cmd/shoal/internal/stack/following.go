@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
@@ -29,13 +28,9 @@ func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
 		Short: "List the stacks that deploy from Git, or describe one",
 		Args:  cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			fetch := func(path string, out any) ([]byte, error) {
-				return daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, out)
-			}
-
 			if len(args) == 1 {
 				var f shoalapi.Following
-				body, err := fetch(shoalapi.PathFollow.For(args[0]), &f)
+				body, err := daemon.GetJSON(cmd.Context(), dockerCLI, shoalapi.PathFollow.For(args[0]), &f)
 				if err != nil {
 					return err
 				}
@@ -48,12 +43,7 @@ func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
 				}, f)
 			}
 
-			var all []shoalapi.Following
-			body, err := fetch(shoalapi.PathFollows, &all)
-			if err != nil {
-				return err
-			}
-			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printFollowings(w, all) }, all...)
+			return daemon.PrintList(cmd.Context(), dockerCLI, shoalapi.PathFollows, format, printFollowings)
 		},
 	})
 	daemon.AddFormatFlag(cmd, &format)
@@ -154,7 +144,7 @@ func noteUnlistedStacks(ls *cobra.Command, dockerCLI command.Cli) {
 		}
 
 		var all []shoalapi.Following // after an error, the list just lacks the note
-		_, _ = daemon.DoJSON(cmd.Context(), dockerCLI, http.MethodGet, shoalapi.PathFollows, daemon.MaxLongResponse, &all)
+		_, _ = daemon.GetJSON(cmd.Context(), dockerCLI, shoalapi.PathFollows, &all)
 
 		var unlisted []string
 		for _, f := range all {

@@ -183,7 +183,7 @@ func (o operator) awaitProgress(ctx context.Context, id string, made int) (now s
 
 	for giveUpAt := time.Now().Add(shoalapi.MaxOperationWait + daemon.MaxSilence); ; {
 		request, cancel := context.WithDeadline(ctx, giveUpAt)
-		_, err := daemon.DoJSON(request, o.cli, http.MethodGet, path, daemon.MaxLongResponse, &now)
+		_, err := daemon.GetJSON(request, o.cli, path, &now)
 		cancel()
 
 		switch {

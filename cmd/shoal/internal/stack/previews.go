@@ -88,13 +88,13 @@ generated password, which this command shows.`,
 func fetchPreviewRules(ctx context.Context, dockerCLI command.Cli, parent string) (cluster.PreviewSpec, error) {
 	spec := cluster.PreviewSpec{Max: cluster.DefaultPreviews, TTL: cluster.DefaultPreviewTTL}
 	path := shoalapi.PathPreviewRules.For(parent)
-	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, &spec)
+	_, err := daemon.GetJSON(ctx, dockerCLI, path, &spec)
 	return spec, err
 }
 
 // listPreviews returns the previews of a stack, or for "" all, and the stack itself if it is one.
 func listPreviews(ctx context.Context, dockerCLI command.Cli, stack string) (all []shoalapi.Preview, err error) {
-	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPreviews, daemon.MaxLongResponse, &all)
+	_, err = daemon.GetJSON(ctx, dockerCLI, shoalapi.PathPreviews, &all)
 	isOthers := func(p shoalapi.Preview) bool { return stack != "" && p.Parent != stack && p.ID != stack }
 	return slices.DeleteFunc(all, isOthers), err
 }

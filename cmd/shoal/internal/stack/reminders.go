@@ -3,7 +3,6 @@ package stack
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -18,8 +17,6 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-const maxRemindersSize = 1 << 20
-
 // printAdvice prints the maintenance that is due, and what the user could set up. That stays the same for months, and
 // so takes one line unless isInFull.
 func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, survey *observe.Survey, isInFull bool) {
@@ -30,7 +27,7 @@ func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, surve
 
 	// Only admins get reminders.
 	var all []cluster.Reminder
-	_, _ = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathReminders, maxRemindersSize, &all)
+	_, _ = daemon.GetJSON(ctx, dockerCLI, shoalapi.PathReminders, &all)
 
 	due := slices.DeleteFunc(slices.Clone(all), isAboutSetup)
 	setup := slices.DeleteFunc(all, func(r cluster.Reminder) bool { return !isAboutSetup(r) })

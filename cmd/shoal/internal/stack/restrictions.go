@@ -74,7 +74,7 @@ func printRestrictions(w io.Writer, all []shoalapi.KeptRestriction) {
 func fetchRestrictions(ctx context.Context, dockerCLI command.Cli, stack string) ([]shoalapi.KeptRestriction, error) {
 	var all []shoalapi.KeptRestriction
 	path := shoalapi.PathRestrictions + "?" + url.Values{"stack": {stack}}.Encode()
-	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, daemon.MaxLongResponse, &all)
+	_, err := daemon.GetJSON(ctx, dockerCLI, path, &all)
 	return all, err
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -65,7 +64,7 @@ func runActivity(ctx context.Context, dockerCLI command.Cli, o activityOptions) 
 	}.Encode()
 
 	var entries []cluster.Audit
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxResponseBytes, &entries)
+	body, err := daemon.GetJSON(ctx, dockerCLI, path, &entries)
 	if err != nil {
 		return err
 	}

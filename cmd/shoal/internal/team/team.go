@@ -34,7 +34,7 @@ func Commands(dockerCLI command.Cli) []*cobra.Command {
 
 func fetchTeam(ctx context.Context, dockerCLI command.Cli, query string) (*cluster.Team, []byte, error) {
 	var team cluster.Team
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathTeam+query, maxResponseBytes, &team)
+	body, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathTeam+query, &team)
 	return &team, body, err
 }
 

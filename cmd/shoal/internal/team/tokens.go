@@ -96,7 +96,7 @@ func createToken(ctx context.Context, dockerCLI command.Cli, request cluster.Tok
 }
 
 func fetchTokens(ctx context.Context, dockerCLI command.Cli) (tokens []cluster.TokenStatus, body []byte, err error) {
-	body, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathTokens, maxResponseBytes, &tokens)
+	body, err = daemon.GetJSON(ctx, dockerCLI, shoalapi.PathTokens, &tokens)
 	return tokens, body, err
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
@@ -23,9 +22,6 @@ const (
 	exitNoQuorum = 2
 	exitUnknown  = 3
 )
-
-// maxHealthSize is the response's read limit. A manager takes about 500 bytes.
-const maxHealthSize = 1 << 20
 
 func newHealthCommand(dockerCLI command.Cli) *cobra.Command {
 	var format string
@@ -55,7 +51,7 @@ Exit codes, for monitoring:
 func runHealth(ctx context.Context, dockerCLI command.Cli, format string) error {
 	unknown := func(err error) error { return cli.StatusError{StatusCode: exitUnknown, Status: err.Error()} }
 	var h shoalapi.SwarmHealth
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathSwarmHealth, maxHealthSize, &h)
+	body, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathSwarmHealth, &h)
 	if err == nil {
 		err = daemon.Print(dockerCLI, format, body, func(w io.Writer) { printHealth(w, &h, time.Now()) }, h)
 	}

@@ -3,7 +3,6 @@ package volume
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -25,7 +24,7 @@ func List(ctx context.Context, cli command.Cli) ([]cluster.VolumeStatus, error) 
 
 // ListFolderRepositories returns the backup repositories that are folders.
 func ListFolderRepositories(ctx context.Context, cli command.Cli) (all []cluster.BackupPlaceSpec, err error) {
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathPlaces, maxListSize, &all)
+	_, err = daemon.GetJSON(ctx, cli, shoalapi.PathPlaces, &all)
 
 	isRemote := func(p cluster.BackupPlaceSpec) bool { return !strings.HasPrefix(p.Address, "/") }
 	return slices.DeleteFunc(all, isRemote), err

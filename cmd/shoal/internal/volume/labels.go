@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -151,7 +150,7 @@ func fetchLabeled(ctx context.Context, cli command.Cli) map[string]map[string]st
 	defer cancel()
 
 	var list volumetypes.ListResponse
-	_, _ = daemon.DoJSON(ctx, cli, http.MethodGet, "/volumes", maxListSize, &list)
+	_, _ = daemon.GetJSON(ctx, cli, "/volumes", &list)
 
 	labeled := map[string]map[string]string{}
 	for _, v := range list.Volumes {

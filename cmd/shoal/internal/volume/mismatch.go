@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"time"
 
@@ -34,7 +33,7 @@ func warnOfMismatch(ctx context.Context, cli command.Cli, v *cluster.VolumeStatu
 		// After an error, `status` still shows the mismatch.
 		var stack shoalapi.Stack
 		path := shoalapi.PathStack.For(name) + "?brief=1"
-		_, _ = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &stack)
+		_, _ = daemon.GetJSON(ctx, cli, path, &stack)
 
 		// Only migrations leave a mark, so a program that upgrades its own files is judged by its revisions.
 		mismatch := b.DataMark().DescribeMismatch(stack.DataMark)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -90,7 +89,7 @@ func warnOfNamesakes(ctx context.Context, dockerCLI command.Cli, req cluster.Vol
 		}
 
 		var found struct{ Name string }
-		_, err := daemon.DoJSON(ctx, target, http.MethodGet, "/volumes/"+v.Name, maxListSize, &found)
+		_, err := daemon.GetJSON(ctx, target, "/volumes/"+v.Name, &found)
 		if err == nil {
 			printWarnings(dockerCLI.Err(), []string{fmt.Sprintf("%[1]s has another volume %[2]s. If that was "+
 				"forgotten, a move keeps its data as %[2]s@NUMBER. Other files in it stop the move", req.Node, v.Name)})

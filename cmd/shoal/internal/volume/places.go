@@ -263,7 +263,7 @@ up.`,
 // fetchPlace returns the place with the name or, if that is empty, the only one.
 func fetchPlace(ctx context.Context, dockerCLI command.Cli, name string) (none cluster.BackupPlaceSpec, err error) {
 	var all []cluster.BackupPlaceSpec
-	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathPlaces, maxListSize, &all); err != nil {
+	if _, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathPlaces, &all); err != nil {
 		return none, err
 	}
 
@@ -290,28 +290,14 @@ func newPlaceListCommand(dockerCLI command.Cli) *cobra.Command {
 		Args:    cli.RequiresMaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return printList(cmd.Context(), dockerCLI, shoalapi.PathPlaces, format, printPlaces)
+				return daemon.PrintList(cmd.Context(), dockerCLI, shoalapi.PathPlaces, format, printPlaces)
 			}
-			return printList(cmd.Context(), dockerCLI, shoalapi.PathPlaceBackups.For(args[0]), format, printBackups)
+			path := shoalapi.PathPlaceBackups.For(args[0])
+			return daemon.PrintList(cmd.Context(), dockerCLI, path, format, printBackups)
 		},
 	}
 	daemon.AddFormatFlag(cmd, &format)
 	return cmd
-}
-
-func printList[T any](
-	ctx context.Context,
-	dockerCLI command.Cli,
-	path, format string,
-	table func(io.Writer, []T),
-) error {
-	var all []T
-	body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &all)
-	if err != nil {
-		return err
-	}
-
-	return daemon.Print(dockerCLI, format, body, func(w io.Writer) { table(w, all) }, all...)
 }
 
 func printPlaces(w io.Writer, all []cluster.BackupPlaceSpec) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"time"
@@ -21,7 +20,7 @@ func fetchBackups(
 	ctx context.Context, dockerCLI command.Cli, place string, query url.Values,
 ) (all []cluster.Backup, err error) {
 	path := shoalapi.PathPlaceBackups.For(place) + "?" + query.Encode()
-	_, err = daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &all)
+	_, err = daemon.GetJSON(ctx, dockerCLI, path, &all)
 	return all, err
 }
 

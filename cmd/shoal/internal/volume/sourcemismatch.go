@@ -2,7 +2,6 @@ package volume
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/client"
@@ -36,7 +35,7 @@ func warnOfSourceMismatch(ctx context.Context, cli command.Cli, b cluster.Backup
 
 	var stack shoalapi.Stack
 	path := shoalapi.PathStack.For(name) + "?brief=1"
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &stack)
+	_, err = daemon.GetJSON(ctx, cli, path, &stack)
 	if mark := b.DataMark(); err == nil && mark.Lacks(stack.DataMark) {
 		warn("the backup " + mark.DescribeMismatch(stack.DataMark) + ". If you load it into a database of stack " +
 			name + ", run the migrations yourself before you start the application.")

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"time"
 
@@ -42,7 +41,7 @@ or if a lifecycle rule expires or archives files that the backups need.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s shoalapi.BackupStatus
 			ctx, path := cmd.Context(), shoalapi.PathBackupStatus+"?probe=1"
-			body, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, path, maxListSize, &s)
+			body, err := daemon.GetJSON(ctx, dockerCLI, path, &s)
 			if err != nil {
 				return err
 			}
@@ -175,7 +174,7 @@ func printParts(w io.Writer, parts []shoalapi.BackupPart) {
 // PointToBackups returns a paragraph on what the backups lack, or "".
 func PointToBackups(ctx context.Context, dockerCLI command.Cli) string {
 	var s shoalapi.BackupStatus
-	_, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s)
+	_, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathBackupStatus, &s)
 	if err != nil || s.Summary == "" {
 		return ""
 	}
@@ -185,7 +184,7 @@ func PointToBackups(ctx context.Context, dockerCLI command.Cli) string {
 // WarnOfOutdatedBackups names the volumes that a disaster would take back to the data that a restore has replaced.
 func WarnOfOutdatedBackups(ctx context.Context, dockerCLI command.Cli) {
 	var s shoalapi.BackupStatus
-	if _, err := daemon.DoJSON(ctx, dockerCLI, http.MethodGet, shoalapi.PathBackupStatus, maxListSize, &s); err != nil {
+	if _, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathBackupStatus, &s); err != nil {
 		return // the restore has succeeded, and not every role may see the backups
 	}
 

@@ -20,12 +20,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-const (
-	// maxListSize is the read limit for a list. A volume takes about 500 bytes.
-	maxListSize = 64 << 20
-	// progressTimeout limits a request for a node's figures, which a command can do without.
-	progressTimeout = 5 * time.Second
-)
+// progressTimeout limits a request for a node's figures, which a command can do without.
+const progressTimeout = 5 * time.Second
 
 // AddCommands extends `volume` under root, and adds `backup`.
 func AddCommands(root *cobra.Command, cli command.Cli) {
@@ -61,7 +57,7 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 func fetchVolumes(ctx context.Context, cli command.Cli, ref string) ([]cluster.VolumeStatus, error) {
 	var all []cluster.VolumeStatus
 	path := shoalapi.PathVolumes + "?volume=" + url.QueryEscape(ref)
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, path, maxListSize, &all)
+	_, err := daemon.GetJSON(ctx, cli, path, &all)
 	return all, err
 }
 
@@ -95,7 +91,7 @@ func fetchProgress(ctx context.Context, cli command.Cli, nodeID, query string) [
 
 	var all []cluster.VolumeProgress
 	path := shoalapi.PathVolumeProgress + query
-	_, _ = daemon.DoJSON(ctx, onNode(cli, nodeID), http.MethodGet, path, maxListSize, &all)
+	_, _ = daemon.GetJSON(ctx, onNode(cli, nodeID), path, &all)
 	return all
 }
 

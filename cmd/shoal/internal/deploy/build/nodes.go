@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -32,7 +31,7 @@ func AskForBuilders(
 
 	var builders shoalapi.Builders
 	path := shoalapi.PathBuilders + "?" + url.Values{"stack": {stack}, "constraint": constraints}.Encode()
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &builders)
+	_, err := daemon.GetJSON(ctx, cli, path, &builders)
 	return &builders, err
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -49,7 +48,7 @@ func readAddressBook(ctx context.Context, cli command.Cli) *addressBook {
 	}
 
 	var edge cluster.EdgeStatus
-	_, err := daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathEdge, daemon.MaxLongResponse, &edge)
+	_, err := daemon.GetJSON(ctx, cli, shoalapi.PathEdge, &edge)
 	book.lacksEdge = err == nil && !edge.Enabled
 	if err == nil && edge.Enabled {
 		book.routes = edge.Routes

@@ -3,7 +3,6 @@ package observe
 import (
 	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -20,7 +19,7 @@ import (
 
 // Inspect returns a stack's state and history.
 func Inspect(ctx context.Context, cli command.Cli, name string) (stack shoalapi.Stack, err error) {
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, shoalapi.PathStack.For(name), daemon.MaxLongResponse, &stack)
+	_, err = daemon.GetJSON(ctx, cli, shoalapi.PathStack.For(name), &stack)
 	informAdvice(ctx, name, stack)
 	return stack, err
 }

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -350,7 +349,7 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 	var problem, obstacle string // the daemon's words on the first of them, and on the first that is stalled
 	err := daemon.Poll(ctx, copiesInterval, func() (bool, error) {
 		var images []shoalapi.SwarmImage
-		_, err := daemon.DoJSON(ctx, r.cli, http.MethodGet, shoalapi.PathImages, daemon.MaxLongResponse, &images)
+		_, err := daemon.GetJSON(ctx, r.cli, shoalapi.PathImages, &images)
 		if err != nil {
 			return false, r.bearSilence(ctx, err)
 		}

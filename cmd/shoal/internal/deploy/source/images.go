@@ -27,7 +27,7 @@ func ListImages(ctx context.Context, cli command.Cli, stack string) (images Imag
 	defer cancel()
 
 	path := shoalapi.PathImages + "?stack=" + url.QueryEscape(stack)
-	_, err = daemon.DoJSON(ctx, cli, http.MethodGet, path, daemon.MaxLongResponse, &images)
+	_, err = daemon.GetJSON(ctx, cli, path, &images)
 	return images, err
 }
 

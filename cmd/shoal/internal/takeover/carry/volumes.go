@@ -75,7 +75,7 @@ func (c *carrier) order(ctx context.Context, op fleet.Op[volumeOrder, none], v V
 }
 
 func (c *carrier) listRecords(ctx context.Context) (all []cluster.VolumeStatus, err error) {
-	_, err = daemon.DoJSON(ctx, c.fleet.CLI, http.MethodGet, shoalapi.PathVolumes, daemon.MaxLongResponse, &all)
+	_, err = daemon.GetJSON(ctx, c.fleet.CLI, shoalapi.PathVolumes, &all)
 	return all, err
 }
 
