@@ -125,7 +125,7 @@ var limits = []limit{
 	{"cmd/shoal/internal/doctor", client("internal/monitor/doctor")},
 	{"cmd/shoal/internal/edge", client("internal/cluster/httproute/labels")},
 	{"cmd/shoal/internal/machines", client("internal/monitor/doctor", "cmd/internal/*")},
-	{"cmd/shoal/internal/deploy/compose", deploying("internal/control/runnable",
+	{"cmd/shoal/internal/deploy/load/compose", deploying("internal/control/runnable",
 		"internal/cluster/template", "internal/cluster/httproute/labels")},
 	{"cmd/shoal/internal/deploy/...", deploying()},
 	// A prune runs restic on the admin's computer, with a key that no daemon may see.
@@ -187,10 +187,9 @@ func client(more ...string) []string {
 
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
 func deploying(more ...string) []string {
-	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
+	return append(more, "cmd/shoal/internal/deploy/...", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
 		"cmd/shoal/internal/advice", "cmd/shoal/internal/tasklog", "internal/cluster/mask",
-		"internal/cluster/cloudinfo", "internal/cluster/httproute/labels", "internal/cluster/preview",
-		"internal/cluster/published",
+		"internal/cluster/httproute/labels", "internal/cluster/preview", "internal/cluster/published",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",
 		"internal/cluster/httproute", "internal/cluster/shoalapi", "internal/monitor/status", "internal/cluster/intent")
 }
@@ -208,7 +207,7 @@ var foreign = []struct {
 	{"github.com/aws/aws-sdk-go-v2/service", []string{"cmd/shoal-aws/internal/aws", "cmd/shoal-cloud/internal/aws"}},
 	{"github.com/hetznercloud", []string{"cmd/shoal-cloud/internal/hetzner", "lab/cloudtest"}},
 	{"github.com/coreos/go-oidc/v3", []string{"internal/api/console/team"}},
-	{"github.com/go-git", []string{"cmd/shoal/internal/deploy/git"}},
+	{"github.com/go-git", []string{"cmd/shoal/internal/deploy/load/git"}},
 	{"github.com/evanw/esbuild", []string{"internal/api/console/web/bundle"}},
 	{"github.com/yuin/goldmark/v2", []string{"cmd/shoal/internal/manual/book"}},
 	{"github.com/chromedp", []string{"lab/browser", "test/e2e"}},

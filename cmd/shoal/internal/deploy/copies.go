@@ -17,10 +17,10 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/advice"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/source"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
@@ -31,9 +31,9 @@ import (
 
 // projectFiles is what becomes of a project's relative binds.
 type projectFiles struct {
-	stack   files.Stack
-	choices []files.Choice
-	folders []*files.Folder
+	stack   upload.Stack
+	choices []upload.Choice
+	folders []*upload.Folder
 	// remembered is nil for a stack that has never had such a bind.
 	remembered *cluster.Project
 }
@@ -42,7 +42,7 @@ type projectFiles struct {
 func (p Project) planFiles(ctx context.Context) (planned projectFiles, err error) {
 	planned.stack = p.describeBinds()
 	if !p.opts.Compose.IsComposeMode {
-		return planned, files.CheckBindsKept(planned.stack)
+		return planned, upload.CheckBindsKept(planned.stack)
 	}
 
 	if len(planned.stack.Binds) > 0 {
@@ -52,9 +52,9 @@ func (p Project) planFiles(ctx context.Context) (planned projectFiles, err error
 			return planned, err
 		}
 
-		server := files.Sync{Sender: &files.Sender{Cli: p.cli.Cli, Stack: planned.stack}}
+		server := upload.Sync{Sender: &upload.Sender{Cli: p.cli.Cli, Stack: planned.stack}}
 		planned.stack.HasWrites = server.HasWrites
-		planned.choices, planned.folders = files.Plan(ctx, planned.stack)
+		planned.choices, planned.folders = upload.Plan(ctx, planned.stack)
 	}
 
 	planned.remembered = p.describeProject(planned)
@@ -93,7 +93,7 @@ func (p Project) describeProject(planned projectFiles) *cluster.Project {
 	slices.Sort(signed)
 	slices.Sort(project.Mounted)
 	project.Signature = fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.Join(signed, "\n"))))
-	project.Mounted, project.Folders = slices.Compact(project.Mounted), files.DescribeFolders(planned.folders)
+	project.Mounted, project.Folders = slices.Compact(project.Mounted), upload.DescribeFolders(planned.folders)
 	return project
 }
 
@@ -112,7 +112,7 @@ func (p Project) checkSelection(ctx context.Context, chosen []string) error {
 }
 
 // reportBinds prints the warnings about binds, and returns their errors.
-func reportBinds(ctx context.Context, out *output.Printer, opts Options, binds []files.Choice) error {
+func reportBinds(ctx context.Context, out *output.Printer, opts Options, binds []upload.Choice) error {
 	// Services with one source have the same to be told.
 	isTold := map[string]bool{}
 	isNews := func(service, message string) bool {
@@ -145,8 +145,8 @@ func reportBinds(ctx context.Context, out *output.Printer, opts Options, binds [
 	return cmp.Or(context.Cause(ctx), errors.Join(wrapped...))
 }
 
-func (p Project) describeBinds() files.Stack {
-	stack := files.Stack{
+func (p Project) describeBinds() upload.Stack {
+	stack := upload.Stack{
 		Name:          p.stack.Name,
 		Dir:           p.before.State.Project.Dir,
 		Binds:         p.stack.Binds(),
@@ -175,7 +175,7 @@ func (p Project) describeBinds() files.Stack {
 	if !stack.HasNoFolder {
 		composeFile, stack.Dir = p.opts.Compose.Files[0], filepath.ToSlash(p.stack.Dir())
 	}
-	stack.Permissions = files.NewPermissions(p.stack.Permissions(), composeFile, stack.IsCheckout)
+	stack.Permissions = upload.NewPermissions(p.stack.Permissions(), composeFile, stack.IsCheckout)
 
 	prefix := p.stack.Name + "_"
 	for _, spec := range p.stack.Services {
@@ -188,26 +188,26 @@ func (p Project) describeBinds() files.Stack {
 	return stack
 }
 
-// askAboutBind is [files.Stack.Ask].
+// askAboutBind is [upload.Stack.Ask].
 func (p Project) askAboutBind(ctx context.Context, service, question string) (bool, error) {
 	chosen, _ := chooseServices(p.opts, p.stack, p.before) // selectServices reports the error
 	isLeftOut := len(p.opts.Services) > 0 && !slices.Contains(chosen, service)
 	if p.opts.Ask == nil || p.isDryRun || p.opts.onlyListsFiles || isLeftOut {
-		return false, files.ErrNotAsked
+		return false, upload.ErrNotAsked
 	}
 	return p.opts.Ask(ctx, progress.Wrap(question, "  "))
 }
 
-func (p Project) newSender(ctx context.Context) (*files.Sender, error) {
-	sender := files.Sender{Cli: p.cli.Cli, Stack: p.files.stack, IsDryRun: p.isDryRun}
-	return files.NewSender(ctx, sender, p.files.choices)
+func (p Project) newSender(ctx context.Context) (*upload.Sender, error) {
+	sender := upload.Sender{Cli: p.cli.Cli, Stack: p.files.stack, IsDryRun: p.isDryRun}
+	return upload.NewSender(ctx, sender, p.files.choices)
 }
 
 // maxListedConflicts is how many files a refusal names.
 const maxListedConflicts = 8
 
 // checkFolders returns an error if the project's files would undo a container's work.
-func (p Project) checkFolders(ctx context.Context, sender *files.Sender) error {
+func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error {
 	conflicts, err := sender.Check(ctx, p.files.choices)
 	if err != nil || len(conflicts) == 0 {
 		return err
@@ -234,7 +234,7 @@ func (p Project) checkFolders(ctx context.Context, sender *files.Sender) error {
 	spell := func(verb string) string { return "\n  " + append(advice.Command{"files", verb}, paths...).String() }
 	pull := "To bring the server's files here:" + spell("pull")
 	ways := []string{pull, "To send yours, and set the server's aside:" + spell("push")}
-	if !slices.ContainsFunc(conflicts, func(c files.Conflict) bool { return c.Reason != filelist.GoneHere }) {
+	if !slices.ContainsFunc(conflicts, func(c upload.Conflict) bool { return c.Reason != filelist.GoneHere }) {
 		ways = []string{"To delete on the server too, and set its files aside:" + spell("push"), pull}
 	}
 
@@ -254,7 +254,7 @@ func (p Project) spellLocalPath(relative string) string {
 }
 
 // sendFiles gives the swarm the files that it lacks, and replaces the binds in the services.
-func (p Project) sendFiles(ctx context.Context, sender *files.Sender) ([]files.Completed, error) {
+func (p Project) sendFiles(ctx context.Context, sender *upload.Sender) ([]upload.Completed, error) {
 	completed, err := sender.Complete(ctx, p.files.choices)
 	for _, c := range completed {
 		if slices.Contains(p.opts.preview().Copied, c.Mount.Source) {
@@ -280,7 +280,7 @@ func (p Project) sendFiles(ctx context.Context, sender *files.Sender) ([]files.C
 }
 
 // OpenFiles reads a project for `shoal files`.
-func OpenFiles(ctx context.Context, cli *dryrun.Cli, opts Options) (*files.Sync, error) {
+func OpenFiles(ctx context.Context, cli *dryrun.Cli, opts Options) (*upload.Sync, error) {
 	opts.IsQuiet, opts.onlyListsFiles = false, true
 
 	p, err := loadFiles(ctx, cli, opts)
@@ -296,6 +296,6 @@ func OpenFiles(ctx context.Context, cli *dryrun.Cli, opts Options) (*files.Sync,
 		return nil, fmt.Errorf("stack %s has no writable ./ mount: a deploy copies the read-only ones", p.stack.Name)
 	}
 
-	sender, err := files.NewSender(ctx, files.Sender{Cli: p.cli.Cli, Stack: p.files.stack}, nil)
-	return &files.Sync{Sender: sender, Folders: p.files.folders, Node: os.Getenv(daemon.EnvNode)}, err
+	sender, err := upload.NewSender(ctx, upload.Sender{Cli: p.cli.Cli, Stack: p.files.stack}, nil)
+	return &upload.Sync{Sender: sender, Folders: p.files.folders, Node: os.Getenv(daemon.EnvNode)}, err
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 )
 
 // Digest returns a hash of all that the files give the stack. Builds count by their sources, so it needs none to

@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -37,7 +37,7 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 	opts.IsQuiet, opts.ListsLosses, opts.onlyCompares = true, true, true
 
 	var p Project
-	var binds []files.Completed
+	var binds []upload.Completed
 	changes, isCompared, err := cli.Preflight(ctx, func() (err error) {
 		p, err = Load(ctx, cli, opts)
 		if err != nil {
@@ -112,7 +112,7 @@ func listFileSharers(stack *compose.Stack, named []string) (names []string) {
 	return names
 }
 
-func submitForComparison(ctx context.Context, p Project) ([]files.Completed, error) {
+func submitForComparison(ctx context.Context, p Project) ([]upload.Completed, error) {
 	for _, command := range p.stack.SecretCommands() {
 		p.stack.SetSecret(command.Secret, nil) // it keeps its content
 	}

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -66,7 +66,7 @@ func findDeployedMeaning(before deployed.Stack, b compose.Bind) (isInProject, is
 	for name, s := range before.Services {
 		for _, m := range cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
 			isOwn := name == before.Name+"_"+b.Service && path.Clean(m.Target) == path.Clean(b.Target)
-			isCopied := files.IsMountOf(before.Name, before.State.Project, b.Source, m)
+			isCopied := upload.IsMountOf(before.Name, before.State.Project, b.Source, m)
 			switch {
 			case isOwn && m.Type == mount.TypeBind:
 				return false, true

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 )
 
 // findIgnoredFiles returns the Compose files of the last deploy that this clone lacks because Git ignores them. Other
@@ -32,7 +32,7 @@ func findIgnoredFiles(
 		}
 
 		path := filepath.Join(filepath.Dir(first), relative)
-		if _, err := os.Lstat(path); err != nil && files.IsIgnoredBeside(ctx, first, relative) {
+		if _, err := os.Lstat(path); err != nil && upload.IsIgnoredBeside(ctx, first, relative) {
 			ignored = append(ignored, filepath.ToSlash(path))
 		}
 	}
@@ -48,10 +48,10 @@ func findIgnoredFiles(
 }
 
 // compareIgnoredInCopies finds the files that a new clone would take out of the deployed copies of its folders.
-func (p Project) compareIgnoredInCopies(ctx context.Context) files.Ignored {
+func (p Project) compareIgnoredInCopies(ctx context.Context) upload.Ignored {
 	last := p.before.State.Source.IgnoredFiles
 	if len(p.files.choices)+len(last) == 0 {
-		return files.Ignored{}
+		return upload.Ignored{}
 	}
-	return files.CompareIgnored(ctx, p.files.stack, p.files.choices, last)
+	return upload.CompareIgnored(ctx, p.files.stack, p.files.choices, last)
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"

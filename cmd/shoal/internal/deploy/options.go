@@ -6,9 +6,9 @@ import (
 
 	"github.com/docker/cli/cli/command"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/secretcommand"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/secretcommand"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -17,7 +17,7 @@ import (
 const DefaultTimeout = 5 * time.Minute
 
 // AllowUntracked is the guard in [Options.Allow] that the client has itself.
-const AllowUntracked = files.AllowUntracked
+const AllowUntracked = upload.AllowUntracked
 
 // The values of [Options.Resolve], and of --resolve-image.
 const (

@@ -12,7 +12,7 @@ import (
 	"github.com/docker/cli/cli/command"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/internal/cluster"
 )
 
@@ -63,7 +63,7 @@ func (o Options) hasOwnFolder() bool {
 type provenance struct {
 	awaitOrigin     func() cluster.ProjectOrigin
 	ignoredFiles    []string // see findIgnoredFiles
-	ignoredInCopies files.Ignored
+	ignoredInCopies upload.Ignored
 }
 
 // startFindingOrigin asks Git for the project's remotes, while the deploy goes on to ask the swarm.
@@ -73,7 +73,7 @@ func startFindingOrigin(ctx context.Context, opts Options) (await func() cluster
 	}
 
 	first := opts.Compose.Files[0]
-	await = sync.OnceValue(func() cluster.ProjectOrigin { return originOf(files.FindRemotes(ctx, first)) })
+	await = sync.OnceValue(func() cluster.ProjectOrigin { return originOf(upload.FindRemotes(ctx, first)) })
 	go await() // Git ends with ctx
 	return await
 }
@@ -81,7 +81,7 @@ func startFindingOrigin(ctx context.Context, opts Options) (await func() cluster
 // CheckOrigin returns an error if a stack was deployed from another project than that of a Compose file. Two projects
 // that both have their files in a folder "docker" get the same name.
 func CheckOrigin(ctx context.Context, cli command.Cli, name, file string) error {
-	here := originOf(files.FindRemotes(ctx, file))
+	here := originOf(upload.FindRemotes(ctx, file))
 	if len(here.Remotes) == 0 {
 		return nil
 	}

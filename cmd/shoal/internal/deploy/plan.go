@@ -13,8 +13,8 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -75,7 +75,7 @@ func (p Project) runSecretCommands(ctx context.Context) error {
 
 // upload gives the swarm the images and the files that it lacks, and makes the services use them. It finds the
 // refusals, as of a port that is taken, before the user has waited for a build or for a large folder.
-func (p Project) upload(ctx context.Context) ([]files.Completed, error) {
+func (p Project) upload(ctx context.Context) ([]upload.Completed, error) {
 	sender, err := p.newSender(ctx)
 	if err == nil && !p.opts.onlyCompares {
 		err = p.checkFolders(ctx, sender)

@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
@@ -45,7 +45,7 @@ func (p Project) selectServices(ctx context.Context) (Project, error) {
 		b.IsIgnored = b.IsIgnored || !slices.ContainsFunc(build.Users(p.stack, b), isChosen)
 	}
 
-	p.files.choices = slices.DeleteFunc(p.files.choices, func(c files.Choice) bool { return !isChosen(c.Bind.Service) })
+	p.files.choices = slices.DeleteFunc(p.files.choices, func(c upload.Choice) bool { return !isChosen(c.Bind.Service) })
 	p.stack.Services = slices.DeleteFunc(p.stack.Services, func(s swarm.ServiceSpec) bool {
 		return !isChosen(strings.TrimPrefix(s.Name, p.stack.Name+"_"))
 	})
@@ -140,11 +140,11 @@ func chooseServices(opts Options, stack *compose.Stack, before deployed.Stack) (
 
 // addSharers adds the deployed services that bring files to one lasting folder with a chosen one. Their next task
 // would otherwise bring the earlier files back.
-func addSharers(chosen []string, binds []files.Choice, before deployed.Stack) []string {
+func addSharers(chosen []string, binds []upload.Choice, before deployed.Stack) []string {
 	for i := 0; i < len(chosen); i++ {
 		for _, other := range binds {
 			service := other.Bind.Service
-			shares := slices.ContainsFunc(binds, func(c files.Choice) bool {
+			shares := slices.ContainsFunc(binds, func(c upload.Choice) bool {
 				return c.Bind.Service == chosen[i] && c.SharesDelivery(other)
 			})
 			if shares && !slices.Contains(chosen, service) && before.Has(service) {

@@ -17,9 +17,9 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -141,7 +141,7 @@ func (p Project) completeService(spec swarm.ServiceSpec, why purpose) (shoalapi.
 }
 
 // listSingleFiles returns the targets of a service's mounts that are one file of the project.
-func listSingleFiles(binds []files.Choice, service string) (targets []string) {
+func listSingleFiles(binds []upload.Choice, service string) (targets []string) {
 	for _, c := range binds {
 		if target, isFile := c.IsSingleFile(); isFile && c.Bind.Service == service {
 			targets = append(targets, target)

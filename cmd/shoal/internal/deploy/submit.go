@@ -8,8 +8,8 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/output"
 	"shoal.dev/shoal/internal/cluster"

@@ -22,10 +22,10 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/amend"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
-	localfiles "shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/observe"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -363,7 +363,7 @@ func fileOptions(flags *pflag.FlagSet, dockerCLI command.Cli) compose.Options {
 		Files:             filesOf(flags),
 		Stdin:             dockerCLI.In(),
 		Env:               compose.Environment(),
-		FindCommit:        localfiles.FindCommit,
+		FindCommit:        upload.FindCommit,
 		SkipInterpolation: isSet(flags, "skip-interpolation"),
 		Build:             isSet(flags, "build"),
 	}

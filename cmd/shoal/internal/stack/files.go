@@ -14,8 +14,8 @@ import (
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/files"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/upload"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/cmd/shoal/internal/prompt"
@@ -73,7 +73,7 @@ stay as they are.`,
 type filesCommand struct {
 	*cobra.Command
 	cli  *dryrun.Cli
-	sync *files.Sync
+	sync *upload.Sync
 }
 
 func newFilesSubcommand(
@@ -108,7 +108,7 @@ func (c filesCommand) status(ctx context.Context, paths []string) error {
 		return err
 	}
 
-	var here, server, both []files.Difference
+	var here, server, both []upload.Difference
 	for _, d := range found {
 		switch {
 		case d.IsChangedHere() && d.IsChangedOnServer():
@@ -121,8 +121,8 @@ func (c filesCommand) status(ctx context.Context, paths []string) error {
 	}
 
 	out := c.cli.Out()
-	mine := func(d files.Difference) string { return describeChange(d.Agreed, d.Here) }
-	theirs := func(d files.Difference) string { return describeChange(d.Agreed, d.Server) }
+	mine := func(d upload.Difference) string { return describeChange(d.Agreed, d.Here) }
+	theirs := func(d upload.Difference) string { return describeChange(d.Agreed, d.Server) }
 	printDifferences(out, "Changed on both sides, which stops a deploy:", both, mine)
 	printDifferences(out, "Changed here, for the next deploy:", here, mine)
 	printDifferences(out, "Changed on the server:", server, theirs)
@@ -151,7 +151,7 @@ func describeChange(from, to filelist.Content) string {
 }
 
 // printDifferences prints a line for each path. A new or deleted folder stands for its content.
-func printDifferences(out io.Writer, title string, all []files.Difference, describe func(files.Difference) string) {
+func printDifferences(out io.Writer, title string, all []upload.Difference, describe func(upload.Difference) string) {
 	type line struct {
 		kind, name string
 		files      int
@@ -184,7 +184,7 @@ func printDifferences(out io.Writer, title string, all []files.Difference, descr
 }
 
 func (c filesCommand) pull(ctx context.Context, paths []string) error {
-	options := files.PullOptions{IsOfSetAside: isSet(c.Flags(), "replaced")}
+	options := upload.PullOptions{IsOfSetAside: isSet(c.Flags(), "replaced")}
 	options.Confirm = func(ctx context.Context, changed []string) error {
 		if isSet(c.Flags(), "yes") {
 			return nil
@@ -195,13 +195,13 @@ func (c filesCommand) pull(ctx context.Context, paths []string) error {
 	}
 
 	pulled, err := c.sync.Pull(ctx, paths, options)
-	describe := func(d files.Difference) string { return describeChange(d.Here, d.Server) }
+	describe := func(d upload.Difference) string { return describeChange(d.Here, d.Server) }
 	printDifferences(c.cli.Out(), "Pulled:", pulled, describe)
 	if err == nil && len(pulled) == 0 {
 		fmt.Fprintln(c.cli.Out(), "Nothing to pull.")
 	}
 
-	if i := slices.IndexFunc(pulled, files.Difference.IsOpen); i >= 0 {
+	if i := slices.IndexFunc(pulled, upload.Difference.IsOpen); i >= 0 {
 		c.sync.Stack.Progress.Warnf("a container is writing to %s: for a sound copy of a database, stop its service first",
 			text.Printable(pulled[i].Spell()))
 	}
@@ -210,11 +210,11 @@ func (c filesCommand) pull(ctx context.Context, paths []string) error {
 
 func (c filesCommand) push(ctx context.Context, paths []string) error {
 	pushed, err := c.sync.Push(ctx, paths)
-	describe := func(d files.Difference) string { return describeChange(d.Server, d.Here) }
+	describe := func(d upload.Difference) string { return describeChange(d.Server, d.Here) }
 	printDifferences(c.cli.Out(), "Pushed:", pushed, describe)
 
 	switch {
-	case slices.ContainsFunc(pushed, func(d files.Difference) bool { return d.Server != filelist.Absent }):
+	case slices.ContainsFunc(pushed, func(d upload.Difference) bool { return d.Server != filelist.Absent }):
 		fmt.Fprintln(c.cli.Out(), "The server's versions are set aside. To bring them here:\n  shoal files pull --replaced")
 	case err == nil && len(pushed) == 0:
 		fmt.Fprintln(c.cli.Out(), "Nothing to push.")

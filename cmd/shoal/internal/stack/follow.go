@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/git"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/git"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/cmd/shoal/internal/policy"
 	"shoal.dev/shoal/cmd/shoal/internal/progress"

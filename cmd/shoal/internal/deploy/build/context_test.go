@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"shoal.dev/shoal/cmd/shoal/internal/deploy/compose"
+	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 )
 
 // writeFiles writes files below the working directory. Content that begins with "->" makes a link.
