@@ -187,7 +187,7 @@ func client(more ...string) []string {
 
 // deploying returns what a deploy may import, and more. That leaves out the packages that are only commands.
 func deploying(more ...string) []string {
-	return append(more, "cmd/shoal/internal/deploy/...", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
+	return append(more, "cmd/shoal/internal/deploy/*", "cmd/shoal/internal/canary", "cmd/shoal/internal/daemon",
 		"cmd/shoal/internal/advice", "cmd/shoal/internal/tasklog", "internal/cluster/mask",
 		"internal/cluster/httproute/labels", "internal/cluster/preview", "internal/cluster/published",
 		"cmd/shoal/internal/dryrun", "cmd/shoal/internal/progress", "cmd/shoal/internal/prompt", "internal/cluster",

@@ -12,7 +12,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// This file is the client's part in the acceptance of operators' inputs. See docs/internals/design/authorization.md.
+// This file asks an admin to accept the variables that operators have stored, before they apply with admin rights. See
+// docs/internals/design/authorization.md.
 
 // explainRestrictedBuild adds to the error of an admin's build that operators' variables have restricted it.
 func explainRestrictedBuild(opts Options, err error) error {
@@ -25,7 +26,7 @@ func explainRestrictedBuild(opts Options, err error) error {
 		"If it needs an admin's, first run 'shoal env accept -p %s'", err, opts.Stack)
 }
 
-// findAcceptance returns the value of --allow that some losses lack to accept the operators' inputs, or "".
+// findAcceptance returns the value of --allow that accepts the operators' inputs, or "" if no refusal needs one.
 func findAcceptance(losses []shoalapi.PlanFinding) string {
 	kinds := shoalapi.ListAllowValues(losses, shoalapi.SeverityRefusal)
 	if i := slices.IndexFunc(kinds, shoalapi.IsAcceptance); i >= 0 {
@@ -34,7 +35,7 @@ func findAcceptance(losses []shoalapi.PlanFinding) string {
 	return ""
 }
 
-// askToAccept names the operators' inputs among some losses, and allows them if the user agrees.
+// askToAccept lists the operators' inputs among the findings, and accepts them if the user agrees.
 func askToAccept(
 	ctx context.Context, out *output.Printer, c consent, losses []shoalapi.PlanFinding,
 ) (consent, error) {

@@ -39,7 +39,8 @@ func Build(ctx context.Context, cli *dryrun.Cli, opts Options) (err error) {
 	return p.pending.write()
 }
 
-// build gives each service that is built its image. It calls checkFirst unless all images exist.
+// build gives each service that is built its image. It calls checkFirst before it builds, so that a refusal does not
+// come after a long build.
 func (m images) build(ctx context.Context, checkFirst func() error) error {
 	secrets := m.stack.TakeBuildSecrets()
 	if err := m.chooseRegistryImages(ctx); err != nil {

@@ -35,8 +35,8 @@ func newConsent(opts Options, before deployed.Stack) consent {
 	}
 }
 
-// confirmLosses states what a plan takes away. If the swarm wants a question and there is a user to ask, it returns an
-// error unless they agree.
+// confirmLosses prints the destructive changes of a plan. If one of them needs confirmation and a user is at the
+// terminal, it returns an error unless the user agrees.
 func confirmLosses(ctx context.Context, out *output.Printer, c consent, findings []shoalapi.PlanFinding) error {
 	out.PrintFindings(listLosses(findings))
 
@@ -55,15 +55,15 @@ func listLosses(findings []shoalapi.PlanFinding) []shoalapi.PlanFinding {
 	return slices.DeleteFunc(slices.Clone(findings), func(f shoalapi.PlanFinding) bool { return !f.IsDestructive() })
 }
 
-// dryPlan is the answer of a copy of the swarm to a request.
+// dryPlan is the result of a dry run.
 type dryPlan struct {
 	shoalapi.Submitted
 	changes []shoalapi.DryRunChange
 	ok      bool // see [dryrun.Cli.Preflight]
 }
 
-// preflight makes a request to a copy of the swarm. If that is refused for an operator's inputs, and the user accepts
-// them, it makes the request again and returns the new consent.
+// preflight makes a request as a dry run. If that is refused for an operator's inputs, and the user accepts them, it
+// makes the request again and returns the new consent.
 func preflight(
 	ctx context.Context, s session, c consent, request func(consent) (shoalapi.Submitted, error),
 ) (dryPlan, consent, error) {

@@ -26,7 +26,7 @@ func checkCorrections(
 		return nil
 	}
 
-	c := comparison{next: stack, prune: opts.Prune}
+	c := parserComparison{next: stack, prune: opts.Prune}
 	var err error
 	c.deployed, err = deployed.Specs(ctx, cli.Client(), before.Services)
 	if err != nil {
@@ -41,7 +41,7 @@ func checkCorrections(
 		return err
 	}
 
-	c.former = stack.Former()
+	c.byDocker = stack.ReadAsDocker()
 	lines := c.findCorrections()
 	if len(lines) == 0 {
 		return nil
@@ -61,17 +61,17 @@ func (e *CorrectionsError) Error() string {
 		"Then write the deployed ones into the files, or deploy once with that flag."
 }
 
-// comparison holds the two readings of a stack's files, and what is deployed.
-type comparison struct {
-	next, former *compose.Stack
-	deployed     map[string]swarm.ServiceSpec
-	latest       cluster.Revision // zero if there is none
-	prune        bool
+// parserComparison holds a stack's files as Shoal and as Docker's client parse them, and what is deployed.
+type parserComparison struct {
+	next, byDocker *compose.Stack
+	deployed       map[string]swarm.ServiceSpec
+	latest         cluster.Revision // zero if there is none
+	prune          bool
 }
 
 // mayBeMisread reports whether another client may have given a deployed service its spec. If not, the files need no
 // second load.
-func (c comparison) mayBeMisread() bool {
+func (c parserComparison) mayBeMisread() bool {
 	for name, spec := range c.deployed {
 		isAsSaved := maps.Equal(fieldsOf(spec), fieldsOf(c.latest.Services[name]))
 		if !isAsSaved || !slices.Contains(c.latest.ParsedBySpec, name) {
@@ -82,25 +82,25 @@ func (c comparison) mayBeMisread() bool {
 }
 
 // findCorrections returns a line for each field that a correction would change.
-func (c comparison) findCorrections() (lines []string) {
-	next, former := specsByName(c.next.Services), specsByName(c.former.Services)
+func (c parserComparison) findCorrections() (lines []string) {
+	next, byDocker := specsByName(c.next.Services), specsByName(c.byDocker.Services)
 	for _, name := range slices.Sorted(maps.Keys(c.deployed)) {
 		spec, inNext := next[name]
-		old, inFormer := former[name]
+		old, inDocker := byDocker[name]
 		switch {
-		case inNext && inFormer:
+		case inNext && inDocker:
 			for _, field := range c.correctedFields(old, spec) {
 				lines = append(lines, fmt.Sprintf("service %s: %s", name, field))
 			}
-		case inFormer && c.prune && !slices.Contains(c.latest.ParsedBySpec, name):
+		case inDocker && c.prune && !slices.Contains(c.latest.ParsedBySpec, name):
 			lines = append(lines, fmt.Sprintf("service %s: is removed", name))
 		}
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(next)) {
-		_, inFormer := former[name]
+		_, inDocker := byDocker[name]
 		_, isDeployed := c.deployed[name]
-		if !inFormer && !isDeployed && len(former) > 0 && len(c.latest.ParsedBySpec) == 0 {
+		if !inDocker && !isDeployed && len(byDocker) > 0 && len(c.latest.ParsedBySpec) == 0 {
 			lines = append(lines, fmt.Sprintf("service %s: is created", name))
 		}
 	}
@@ -116,21 +116,21 @@ func specsByName(specs []swarm.ServiceSpec) map[string]swarm.ServiceSpec {
 	return byName
 }
 
-// correctedFields returns the fields of a service in which the readings differ, and that the deploy would change from
-// a value that the former reading may have given.
-func (c comparison) correctedFields(formerSpec, spec swarm.ServiceSpec) (fields []string) {
-	next, former := fieldsOf(spec), fieldsOf(formerSpec)
+// correctedFields returns the fields of a service that the two parsers disagree on, and whose deployed value may come
+// from Docker's.
+func (c parserComparison) correctedFields(dockerSpec, spec swarm.ServiceSpec) (fields []string) {
+	next, byDocker := fieldsOf(spec), fieldsOf(dockerSpec)
 	running, saved := fieldsOf(c.deployed[spec.Name]), fieldsOf(c.latest.Services[spec.Name])
 	corrected := slices.Contains(c.latest.ParsedBySpec, spec.Name)
 
-	for _, field := range slices.Concat(slices.Collect(maps.Keys(next)), slices.Collect(maps.Keys(former))) {
+	for _, field := range slices.Concat(slices.Collect(maps.Keys(next)), slices.Collect(maps.Keys(byDocker))) {
 		switch {
-		case next[field] == former[field], next[field] == running[field]:
-		case running[field] == "" && former[field] != "": // the field is new in the files
+		case next[field] == byDocker[field], next[field] == running[field]:
+		case running[field] == "" && byDocker[field] != "": // the field is new in the files
 		case !corrected:
-			// The deployed value need not be the former one: a URL may have a new host beside its password.
+			// The deployed value need not equal Docker's: a URL may have got a new host, and kept its misread password.
 			fields = append(fields, field)
-		case running[field] == former[field] && running[field] != saved[field]: // another client has put it back
+		case running[field] == byDocker[field] && running[field] != saved[field]: // another client has put it back
 			fields = append(fields, field)
 		}
 	}
@@ -154,15 +154,15 @@ func (c comparison) correctedFields(formerSpec, spec swarm.ServiceSpec) (fields 
 	return outermost
 }
 
-// correctedContents names the secrets and configs of a container to which the readings give different contents.
-func (c comparison) correctedContents(container *swarm.ContainerSpec) (names []string) {
+// correctedContents names the secrets and configs of a container to which the two parsers give different contents.
+func (c parserComparison) correctedContents(container *swarm.ContainerSpec) (names []string) {
 	if container == nil {
 		return nil
 	}
 
-	next, former := contentsOf(c.next), contentsOf(c.former)
+	next, byDocker := contentsOf(c.next), contentsOf(c.byDocker)
 	check := func(name string) {
-		if next[name] != nil && former[name] != nil && !bytes.Equal(next[name], former[name]) {
+		if next[name] != nil && byDocker[name] != nil && !bytes.Equal(next[name], byDocker[name]) {
 			names = append(names, "the content of "+name)
 		}
 	}

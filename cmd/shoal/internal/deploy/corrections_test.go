@@ -68,8 +68,8 @@ func TestFindCorrections(t *testing.T) {
 			before = loadTexts(t, c.before)
 		}
 
-		compared := comparison{next: next, former: next.Former(), prune: true}
-		compared.deployed = specsByName(before.Former().Services)
+		compared := parserComparison{next: next, byDocker: next.ReadAsDocker(), prune: true}
+		compared.deployed = specsByName(before.ReadAsDocker().Services)
 		if got := strings.ReplaceAll(strings.Join(compared.findCorrections(), ", "), "service s_a: ", ""); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
@@ -83,8 +83,8 @@ func TestFindCorrections(t *testing.T) {
 
 func TestValueThatAnotherClientHasPutBackIsACorrectionAgain(t *testing.T) {
 	next := loadTexts(t, "services: {a: {image: x, environment: {PW: '${A:?non-empty}'}}}")
-	c := comparison{next: next, former: next.Former()}
-	c.deployed = specsByName(c.former.Services)
+	c := parserComparison{next: next, byDocker: next.ReadAsDocker()}
+	c.deployed = specsByName(c.byDocker.Services)
 	c.latest = cluster.Revision{Services: specsByName(next.Services), ParsedBySpec: []string{"s_a"}}
 	if got := c.findCorrections(); len(got) != 1 {
 		t.Errorf("got %q, want the password", got)

@@ -21,8 +21,8 @@ func (m images) warnOfDeletedDigests(ctx context.Context) {
 		return
 	}
 
-	var keepers []string          // the services, in the order of the stack
-	logins := map[string]string{} // by image
+	var pinned []string                // the services, in the order of the stack
+	credentials := map[string]string{} // by image
 	for _, written := range m.stack.Services {
 		spec := cluster.CloneSpec(&written)
 		_, isKept := m.chooseImage(spec, true)
@@ -30,13 +30,13 @@ func (m images) warnOfDeletedDigests(ctx context.Context) {
 		tag, digest := cluster.SplitDigest(image)
 		isKept = isKept && m.chooseResolve(spec) == ResolveChanged
 		if isKept && tag != "" && digest != "" && !cluster.IsSwarmImage(image) && !cluster.HasWrittenDigest(spec) {
-			keepers = append(keepers, spec.Name)
-			logins[image], _ = m.findLogin(image) // the submission reports that error
+			pinned = append(pinned, spec.Name)
+			credentials[image], _ = m.findCredentials(image) // the submission reports that error
 		}
 	}
 
-	isDeleted := findDeletedDigests(ctx, m.cli.Cli.Client(), logins)
-	for _, service := range keepers {
+	isDeleted := findDeletedDigests(ctx, m.cli.Cli.Client(), credentials)
+	for _, service := range pinned {
 		image := m.before.Image(service)
 		if !isDeleted[image] {
 			continue
@@ -50,14 +50,14 @@ func (m images) warnOfDeletedDigests(ctx context.Context) {
 }
 
 // findDeletedDigests asks the registries about the images in logins. An image without an answer counts as present.
-func findDeletedDigests(ctx context.Context, api client.APIClient, logins map[string]string) map[string]bool {
+func findDeletedDigests(ctx context.Context, api client.APIClient, credentials map[string]string) map[string]bool {
 	ctx, cancel := context.WithTimeout(ctx, digestCheckTimeout)
 	defer cancel()
 
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	isDeleted := map[string]bool{}
-	for image, login := range logins {
+	for image, login := range credentials {
 		asking.Go(func() {
 			_, err := api.DistributionInspect(ctx, image, client.DistributionInspectOptions{EncodedRegistryAuth: login})
 

@@ -1,5 +1,5 @@
 // Package deploy takes a stack from its files to the swarm, for the command line, the console and Git alike. It knows
-// no flags: the ways to deploy differ only in their [Options]. Each step takes the result of the step before:
+// no flags: these callers differ only in their [Options]. Each step takes the result of the step before:
 //
 //  1. [Load] reads the files, in the stack's compatibility mode, and returns a [Project].
 //  2. [Plan] adds what only the client can make: secrets from commands, built images, and copies of files. It then
@@ -10,7 +10,8 @@
 // [RollBack], [Restore] and [EditVariables] return a [Submitted] too. The steps pass these results by value. Plan
 // completes a project's specs, notes and pending images in place, so a project is planned once.
 //
-// Package compose reads the files, build and files upload them, output prints plans, and observe waits.
+// The packages under load read the files, build makes the images, upload sends the ./ mounts, output prints the plan,
+// and observe waits for the rollout.
 package deploy
 
 import (
@@ -23,21 +24,21 @@ import (
 
 // session is how one deploy reaches the swarm and the user. Nothing else may use cli meanwhile.
 type session struct {
-	cli       *dryrun.Cli
-	out       *output.Printer
-	findLogin func(image string) (string, error) // see newLoginFinder
-	started   time.Time
-	isDryRun  bool // nothing may be built or sent
+	cli             *dryrun.Cli
+	out             *output.Printer
+	findCredentials func(image string) (string, error) // see newCredentialsFinder
+	started         time.Time
+	isDryRun        bool // nothing may be built or sent
 }
 
 func newSession(cli *dryrun.Cli, opts Options) session {
 	out := output.New(cli, opts.ShowsProgress, opts.IsQuiet)
 	return session{
-		cli:       cli,
-		out:       out,
-		findLogin: newLoginFinder(cli, out, opts.Logins),
-		started:   time.Now(),
-		isDryRun:  cli.InDryRun(),
+		cli:             cli,
+		out:             out,
+		findCredentials: newCredentialsFinder(cli, out, opts.Credentials),
+		started:         time.Now(),
+		isDryRun:        cli.InDryRun(),
 	}
 }
 

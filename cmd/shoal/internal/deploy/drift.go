@@ -74,7 +74,7 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 
 		for _, c := range binds {
 			if c.Bind.Service == drift.Service && c.HasNewFiles {
-				drift.Files = append(drift.Files, compose.SpellPath(c.Bind.Source))
+				drift.Files = append(drift.Files, compose.FormatPath(c.Bind.Source))
 			}
 		}
 

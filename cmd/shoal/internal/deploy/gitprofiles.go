@@ -13,10 +13,10 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// spareProfiles keeps a Git deployment from pruning the services of profiles that it was not given, such as a proxy
-// that was deployed by hand, or the service of a running `compose run`. A commit can still remove a service by moving
-// it into such a profile, which disables it.
-func spareProfiles(
+// keepInactiveProfiles keeps a Git deployment from pruning the services of profiles that it was not given, such as a
+// proxy that was deployed from a folder, or the service of a running `compose run`. A commit can still remove a service
+// by moving it into such a profile, which disables it.
+func keepInactiveProfiles(
 	ctx context.Context, s session, opts Options, inactive []string,
 ) (spared, disabled []string, err error) {
 	if opts.Commit == nil || opts.preview().ID != "" || len(inactive) == 0 {

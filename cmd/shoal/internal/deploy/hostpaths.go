@@ -51,7 +51,7 @@ func matchProjectPaths(
 		having, all, err := countNodesWithPath(ctx, cli, b.Path)
 		if err != nil {
 			return false, fmt.Errorf("cannot tell whether the nodes have %s (%w): write %s to copy it from here, "+
-				"or the full path to bind it", b.Path, err, compose.SpellPath(b.Source))
+				"or the full path to bind it", b.Path, err, compose.FormatPath(b.Source))
 		}
 
 		// Some nodes have the path if the client runs on one of them. A copy then lets the task start on the others too.
@@ -120,7 +120,7 @@ func countNodesWithPath(ctx context.Context, cli *dryrun.Cli, file string) (havi
 	}
 
 	err = cmp.Or(err, group.Wait())
-	if errdefs.IsPermissionDenied(err) { // who may not ask may not add a bind either
+	if errdefs.IsPermissionDenied(err) { // a user who may not ask may not add a bind either
 		return 0, len(nodes.Items), nil
 	}
 	return int(count.Load()), len(nodes.Items), err

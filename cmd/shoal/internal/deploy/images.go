@@ -28,12 +28,14 @@ func (p Project) images() images {
 	return images{p.session, p.opts, p.stack, p.before, p.pending, p.notes}
 }
 
-// newLoginFinder returns a function that returns the X-Registry-Auth header for an image. It asks once for each
+// newCredentialsFinder returns a function that returns the X-Registry-Auth header for an image. It asks once for each
 // registry, since a credential helper can take a second.
-func newLoginFinder(cli command.Cli, out *output.Printer, logins Logins) func(image string) (string, error) {
+func newCredentialsFinder(
+	cli command.Cli, out *output.Printer, credentials Credentials,
+) func(image string) (string, error) {
 	byRegistry := map[string]string{}
 	return func(image string) (string, error) {
-		if logins == SendNoLogins || cluster.IsSwarmImage(image) {
+		if credentials == SendNoCredentials || cluster.IsSwarmImage(image) {
 			return "", nil
 		}
 
@@ -44,7 +46,7 @@ func newLoginFinder(cli command.Cli, out *output.Printer, logins Logins) func(im
 
 		auth, err := command.RetrieveAuthTokenFromImage(cli.ConfigFile(), image)
 		switch {
-		case logins == ReplaceLogins:
+		case credentials == ReplaceCredentials:
 			if err != nil {
 				return "", err
 			}

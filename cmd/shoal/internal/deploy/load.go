@@ -38,7 +38,7 @@ type Project struct {
 	provenance   provenance
 }
 
-// readLog is what the loader has told about its work, also if it has failed.
+// readLog holds the paths that the loader has read and the variables that it has missed, also after an error.
 type readLog struct{ paths, missingVariables []string }
 
 // notes holds sentences for the plan, by the full name of a service. They are shown if that is created or updated.
@@ -192,7 +192,7 @@ func findFiles(o Options) (Options, error) {
 }
 
 // readFiles reads the stack's services, and then its files in the mode that they call for. It also returns the options
-// with which it has read them.
+// that it has used.
 func readFiles(ctx context.Context, s session, opts Options) (Options, deployed.Stack, *compose.Stack, error) {
 	if !s.isDryRun {
 		readAhead(ctx, s.cli, opts.Stack)

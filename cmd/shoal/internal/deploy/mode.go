@@ -66,8 +66,8 @@ func modeOf(services map[string]swarm.Service) compose.Mode {
 	return compose.ModeSwarm
 }
 
-// chooseMode decides the compatibility mode, and the defaults that follow from it, for every way to deploy or check a
-// project. The mode is the requested one, or else the deployed stack's, or else [Options.FirstMode].
+// chooseMode decides the compatibility mode, and the defaults that follow from it, for every command that deploys or
+// checks a project. The mode is the requested one, or else the deployed stack's, or else [Options.FirstMode].
 func chooseMode(opts Options, before deployed.Stack) Options {
 	usual := opts.FirstMode
 	if len(before.Services) > 0 {

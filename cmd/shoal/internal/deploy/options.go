@@ -16,7 +16,7 @@ import (
 // DefaultTimeout limits a wait. It leaves time to pull images.
 const DefaultTimeout = 5 * time.Minute
 
-// AllowUntracked is the guard in [Options.Allow] that the client has itself.
+// AllowUntracked is the only value of [Options.Allow] that the client checks, and not the leader.
 const AllowUntracked = upload.AllowUntracked
 
 // The values of [Options.Resolve], and of --resolve-image.
@@ -26,17 +26,17 @@ const (
 	ResolveNever   = "never"
 )
 
-// Logins says which of the client's logins to registries go to the nodes.
-type Logins int
+// Credentials says which of the client's registry credentials go to the nodes.
+type Credentials int
 
-// The values of [Logins].
+// The values of [Credentials].
 const (
-	SendNoLogins    Logins = iota
-	SendKnownLogins        // those that the client has
-	ReplaceLogins          // also an empty one, which erases the stored login
+	SendNoCredentials    Credentials = iota
+	SendKnownCredentials             // those that the client has
+	ReplaceCredentials               // also empty ones, which erase the stored credentials
 )
 
-// Options says what to deploy, and how. Each guard is on unless an option turns it off.
+// Options says what to deploy, and how. Each safety check is on unless an option turns it off.
 type Options struct {
 	// Stack is the stack's name. With FindsProject, it and the files are found as Compose does unless they are given.
 	Stack        string
@@ -67,7 +67,7 @@ type Options struct {
 	// Resolve says when a registry is asked what a tag means. TakesPushes asks always for the swarm's own tags.
 	Resolve     string
 	TakesPushes bool
-	Logins      Logins
+	Credentials Credentials
 	// PendingDir, if set, is where the client records the images that it has built or pulled, and not yet deployed.
 	PendingDir string
 
@@ -88,7 +88,8 @@ type Options struct {
 	// Recreates gives new containers also to those of Services, or else of all, that have not changed.
 	Recreates bool
 
-	// Allow names the guards for data that only warn. With WarnsInSwarmMode, all do in that mode.
+	// Allow names the safety checks that warn instead of refusing. With WarnsInSwarmMode, all checks only warn in the
+	// mode swarm.
 	Allow            []string
 	WarnsInSwarmMode bool
 	// SkipsUntracked leaves out the files that Git ignores in lasting folders, from now on.
@@ -133,29 +134,29 @@ func (o Options) preview() shoalapi.Preview {
 	return *o.Compose.Preview
 }
 
-// Way is one of the ways to deploy.
-type Way int
+// Caller is the command or component that starts a deploy.
+type Caller int
 
-// The values of [Way].
+// The values of [Caller].
 const (
-	FromFolder Way = iota // `shoal deploy`
-	AsDocker              // `stack deploy`
+	FromFolder Caller = iota // `shoal deploy`
+	AsDocker                 // `stack deploy`
 	FromConsole
 	FromGit
 )
 
-// Defaults returns the options of a way to deploy. The ways differ in nothing else.
-func Defaults(way Way) Options {
+// Defaults returns the options of a caller. Callers differ in nothing else.
+func Defaults(caller Caller) Options {
 	o := Options{
 		FirstMode: compose.ModeCompose,
 		Resolve:   ResolveChanged,
 		Timeout:   DefaultTimeout,
 	}
 
-	switch way {
+	switch caller {
 	case FromFolder, FromGit:
 		o.FindsProject, o.Compose.Build = true, true
-		o.TakesPushes, o.Logins, o.ShowsProgress = true, SendKnownLogins, true
+		o.TakesPushes, o.Credentials, o.ShowsProgress = true, SendKnownCredentials, true
 	case AsDocker:
 		o.FirstMode = compose.ModeSwarm
 		o.Resolve, o.RunsJobs, o.WarnsInSwarmMode = ResolveAlways, true, true
@@ -163,7 +164,7 @@ func Defaults(way Way) Options {
 		o.HasNoFolder, o.RunsJobsInSwarmMode = true, true
 	}
 
-	if way == FromGit { // nobody is there to give a slow update more time
+	if caller == FromGit { // nobody is there to give a slow update more time
 		o.Prune, o.OutlastsUpdates = true, true
 		o.AcceptsPauses = true // the commit would still count as failed after the pause
 	}

@@ -59,7 +59,7 @@ func (o Options) hasOwnFolder() bool {
 	return !o.HasNoFolder && o.Commit == nil && len(paths) > 0 && !slices.Contains(paths, "-")
 }
 
-// provenance is where a project's files come from, and which of the last deploy's files this clone lacks.
+// provenance holds where a project's files come from, and which of the last deploy's files this clone lacks.
 type provenance struct {
 	awaitOrigin     func() cluster.ProjectOrigin
 	ignoredFiles    []string // see findIgnoredFiles

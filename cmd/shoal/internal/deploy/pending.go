@@ -42,7 +42,7 @@ type pendingImage struct {
 
 // pendingImages holds the pending images of one project.
 type pendingImages struct {
-	file      string                  // "" if this way to deploy has none
+	file      string                  // "" if this caller keeps no pending images
 	byService map[string]pendingImage // by full name
 	stack     string
 	before    deployed.Stack

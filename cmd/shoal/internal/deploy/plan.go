@@ -143,8 +143,8 @@ func checkExternalNetworks(ctx context.Context, cli command.Cli, stack *compose.
 	return nil
 }
 
-// suggestPrune adds the way out to a refusal that names a service which has left the files. A renamed service meets
-// one, for its port.
+// suggestPrune adds the flag --prune to a refusal that is caused by a service which the files no longer have. For
+// example, a renamed service needs the port that its old name still publishes.
 func (p Project) suggestPrune(err error) error {
 	if err == nil || !p.opts.ShowsProgress || p.scope.prunes || len(p.opts.Services) > 0 {
 		return err

@@ -148,9 +148,9 @@ func fitPreview(out *output.Printer, stack *compose.Stack, p *shoalapi.Preview) 
 	return changes
 }
 
-// describeLogin says how visitors get into a preview. It leaves out the password for a Git branch, whose output the
-// swarm keeps.
-func describeLogin(out *output.Printer, opts Options) {
+// describePreviewSignIn says how visitors get into a preview. It leaves out the password for a Git branch, whose
+// output the swarm keeps.
+func describePreviewSignIn(out *output.Printer, opts Options) {
 	p := opts.preview()
 
 	var login string

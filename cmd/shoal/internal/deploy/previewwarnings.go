@@ -20,8 +20,8 @@ import (
 const (
 	// maxSearchedFile is the size of the largest file that is searched for production's host names.
 	maxSearchedFile = 1 << 20
-	// shownPlaces is how many settings or files a warning lists.
-	shownPlaces = 5
+	// maxListedLocations is how many settings or files a warning lists.
+	maxListedLocations = 5
 )
 
 var (
@@ -67,16 +67,16 @@ func (p Project) warnOfProductionValues(ctx context.Context) {
 		return
 	}
 
-	places := map[string][]string{} // by host name
-	search := func(place, content string) {
+	locations := map[string][]string{} // by host name
+	search := func(location, content string) {
 		if host := preview.FindHost(&own.Preview, own.ParentHosts, content); host != "" {
-			places[host] = append(places[host], place)
+			locations[host] = append(locations[host], location)
 		}
 	}
 
 	texts := p.stack.Texts()
-	for _, place := range slices.Sorted(maps.Keys(texts)) {
-		search(place, texts[place])
+	for _, location := range slices.Sorted(maps.Keys(texts)) {
+		search(location, texts[location])
 	}
 
 	var envFiles []string
@@ -89,13 +89,13 @@ func (p Project) warnOfProductionValues(ctx context.Context) {
 		search(source.ShortPath(path), string(content))
 	}
 
-	for _, host := range slices.Sorted(maps.Keys(places)) {
+	for _, host := range slices.Sorted(maps.Keys(locations)) {
 		p.out.Warnf("the preview still has production's host name %s in %s: see 'shoal docs previews'",
-			host, text.ListSome(places[host], shownPlaces))
+			host, text.ListSome(locations[host], maxListedLocations))
 	}
 	if len(envFiles) > 0 {
 		p.out.Warnf("the preview's builds or mounts get %s: keep files with production's values out, "+
-			"as with .dockerignore", text.ListSome(envFiles, shownPlaces))
+			"as with .dockerignore", text.ListSome(envFiles, maxListedLocations))
 	}
 }
 

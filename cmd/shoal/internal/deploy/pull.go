@@ -110,7 +110,7 @@ func (m images) describePulled(service, image string) string {
 
 // lookUpImage returns an image with the digest that its registry has for it.
 func (m images) lookUpImage(ctx context.Context, image string) (string, error) {
-	login, err := m.findLogin(image)
+	login, err := m.findCredentials(image)
 	if err != nil {
 		return "", err
 	}

@@ -31,7 +31,7 @@ func (m images) chooseRegistryImages(ctx context.Context) error {
 		switch {
 		case m.opts.InsistsOnBuild && !m.opts.Compose.Build && m.opts.FindsProject: // --build=false
 			m.useRegistryImage(b, build.HashContext(ctx, m.stack, b.ReadAnyway()))
-		case b.IsIgnored || m.opts.HasNoFolder: // this way to deploy does not choose
+		case b.IsIgnored || m.opts.HasNoFolder: // this caller keeps the earlier choice
 			if remembered != "" {
 				m.useRegistryImage(b, remembered)
 			}

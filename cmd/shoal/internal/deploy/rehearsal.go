@@ -84,8 +84,8 @@ func runRehearsal(ctx context.Context, p Project, forParent Options) error {
 	return printRehearsal(ctx, p.session, p.opts.preview(), needsAll)
 }
 
-// printRehearsal says how long each step has taken, and fails unless the release has met the data: all copied
-// volumes if needsAll, and otherwise at least one.
+// printRehearsal says how long each step has taken, and fails unless the services have mounted the copied volumes: all
+// of them if needsAll, and otherwise at least one.
 func printRehearsal(ctx context.Context, s session, p shoalapi.Preview, needsAll bool) error {
 	seen, err := deployed.Current(ctx, s.cli, p.ID)
 	if err != nil {
@@ -134,7 +134,8 @@ func printRehearsal(ctx context.Context, s session, p shoalapi.Preview, needsAll
 	return nil
 }
 
-// planLosses returns what a deploy with these options would take away. It builds nothing, and runs no secret's command.
+// planLosses returns the destructive changes that a deploy with these options would make. It builds nothing, and runs
+// no secret's command.
 func planLosses(ctx context.Context, cli *dryrun.Cli, opts Options) (losses []shoalapi.PlanFinding, err error) {
 	opts.ListsLosses, opts.IsQuiet = true, true
 	_, ok, err := cli.Preflight(ctx, func() error {
@@ -183,7 +184,7 @@ func checkParent(ctx context.Context, s session, name string, opts Options) (los
 	}
 	if kinds := shoalapi.ListAllowValues(losses, shoalapi.SeverityRefusal); parent.IsProtected && len(kinds) > 0 {
 		flag := shoalapi.FormatAllowFlags(kinds)
-		if kinds[0] == "" { // a leftover is in the way
+		if kinds[0] == "" { // a service that the files lack causes the refusal
 			flag = "--prune"
 		}
 		return false, fmt.Errorf("stack %s is protected, and would refuse this release.\nIf you mean it, add %s\n%s",

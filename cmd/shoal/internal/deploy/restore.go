@@ -56,7 +56,8 @@ func Restore(
 
 	request.OnlyPlans, request.Point, request.PlannedOn = false, plan.Point, &plan.PlannedOn
 	if len(plan.Uncovered) > 0 || len(shoalapi.ListAllowValues(plan.Findings, shoalapi.SeverityRefusal)) > 0 {
-		// The swarm words the refusal, and a dry run makes sure that nothing can begin without the question.
+		// Only the real request returns the refusal's text. Send it as a dry run, so that nothing starts before the
+		// user has confirmed.
 		try := func() error {
 			_, err := post(ctx)
 			return err
@@ -72,7 +73,7 @@ func Restore(
 	}
 
 	printRestorePlan(cli.Cli.Out(), opts.Stack, plan, time.Now())
-	s.out.PrintHandChanges(opts.Stack, plan.ChangesByHand)
+	s.out.PrintManualChanges(opts.Stack, plan.ChangesByHand)
 	s.out.PrintFindings(plan.Findings)
 	if err := confirm(); err != nil {
 		return s, err
@@ -88,7 +89,7 @@ func Restore(
 		return s, err
 	}
 
-	// A service may well fail until its dump is loaded, so the steps come before the wait.
+	// A service may fail until the user has loaded its dump, so the manual steps are printed before the wait.
 	for _, step := range plan.NextSteps {
 		s.out.Printf("%s", progress.Wrap(daemon.Printable(step), "  "))
 	}

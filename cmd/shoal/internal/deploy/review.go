@@ -19,10 +19,10 @@ import (
 // ErrNothingToConfirm ends a deploy that asks, if its plan is empty. It is no failure.
 var ErrNothingToConfirm = errors.New("nothing would change")
 
-// review is what has come of showing a plan.
+// review is the result of showing a plan to the user.
 type review struct {
 	consent consent
-	// isShown means that the plan has taken the place of Docker's lines.
+	// isShown means that the plan was printed, so that Docker's "Creating service" lines are left out.
 	isShown  bool
 	repeated *shoalapi.Submitted // see tryRepeat
 }
@@ -67,7 +67,7 @@ func (p Project) reviewPlan(ctx context.Context, c consent) (review, error) {
 		p.out.PrintNotes(plan.Submitted)
 	}
 
-	p.out.PrintHandChanges(p.opts.Stack, plan.ChangesByHand)
+	p.out.PrintManualChanges(p.opts.Stack, plan.ChangesByHand)
 	return r, confirmLosses(ctx, p.out, c, plan.Findings)
 }
 
@@ -103,7 +103,7 @@ func (p Project) confirmPlan(ctx context.Context, c consent) (review, error) {
 		return review{}, ErrNothingToConfirm
 	}
 
-	p.out.PrintHandChanges(p.opts.Stack, planned.ChangesByHand)
+	p.out.PrintManualChanges(p.opts.Stack, planned.ChangesByHand)
 	if p.stack.IsComposeMode() {
 		output.PrintStages(p.cli.Out(), planned.Stages)
 	}

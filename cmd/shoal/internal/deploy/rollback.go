@@ -59,7 +59,7 @@ func confirmRollback(ctx context.Context, out *output.Printer, c consent, stack 
 	out.PrintTarget(plan)
 	out.PrintNotes(plan)
 	if len(shoalapi.ListAllowValues(plan.Findings, shoalapi.SeverityQuestion)) > 0 { // the answer may depend on them
-		out.PrintHandChanges(stack, plan.ChangesByHand)
+		out.PrintManualChanges(stack, plan.ChangesByHand)
 	}
 	return confirmLosses(ctx, out, c, plan.Findings)
 }

@@ -45,7 +45,9 @@ func (p Project) selectServices(ctx context.Context) (Project, error) {
 		b.IsIgnored = b.IsIgnored || !slices.ContainsFunc(build.Users(p.stack, b), isChosen)
 	}
 
-	p.files.choices = slices.DeleteFunc(p.files.choices, func(c upload.Choice) bool { return !isChosen(c.Bind.Service) })
+	p.files.choices = slices.DeleteFunc(p.files.choices, func(c upload.Choice) bool {
+		return !isChosen(c.Bind.Service)
+	})
 	p.stack.Services = slices.DeleteFunc(p.stack.Services, func(s swarm.ServiceSpec) bool {
 		return !isChosen(strings.TrimPrefix(s.Name, p.stack.Name+"_"))
 	})
@@ -74,7 +76,7 @@ type scope struct {
 // which the files declare.
 func (p Project) planPrune(ctx context.Context) (scope, error) {
 	declared, orphans := splitLeftovers(p.stack, p.before)
-	spared, disabled, err := spareProfiles(ctx, p.session, p.opts, declared)
+	spared, disabled, err := keepInactiveProfiles(ctx, p.session, p.opts, declared)
 
 	s := p.scope
 	s.prunes = p.opts.Prune

@@ -30,14 +30,14 @@ type purpose int
 
 const (
 	forReal     purpose = iota
-	forRepeat           // the same, if it changes nothing
+	forRepeat           // the same, but refused unless it changes nothing
 	forOutline          // a plan that needs no digests
 	forRefusals         // the same, before the builds and copies
 )
 
 // newSubmission returns the stack as the swarm takes it.
 func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, error) {
-	isOwnGuard := func(guard string) bool { return guard == AllowUntracked }
+	isClientCheck := func(kind string) bool { return kind == AllowUntracked }
 	sub := shoalapi.Submission{
 		Secrets:       p.stack.Secrets,
 		Configs:       p.stack.Configs,
@@ -48,7 +48,7 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 		RunsJobs:      p.opts.RunsJobs,
 		Recreates:     p.opts.Recreates,
 		TakesRejected: p.opts.Resolve == ResolveAlways,
-		Allow:         slices.DeleteFunc(slices.Clone(c.allow), isOwnGuard),
+		Allow:         slices.DeleteFunc(slices.Clone(c.allow), isClientCheck),
 		OnlyWarns:     p.opts.WarnsInSwarmMode && !p.opts.Compose.IsComposeMode,
 		ListsLosses:   c.listsLosses,
 		IsUnfinished:  why == forRefusals,
@@ -62,7 +62,7 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 	if p.opts.preview().ID != "" { // the swarm makes its secrets
 		sub.Mark, sub.Secrets = p.opts.preview().Mark, nil
 	}
-	if p.opts.redeploy == nil { // a change of variables keeps every stop
+	if p.opts.redeploy == nil { // a change of variables leaves stopped services stopped
 		sub.PlannedRunning = c.running
 	}
 	if !p.cli.InDryRun() {
@@ -114,7 +114,7 @@ func (p Project) completeService(spec swarm.ServiceSpec, why purpose) (shoalapi.
 	c := spec.TaskTemplate.ContainerSpec
 	daemon.AddProxies(p.cli, c)
 	if why == forRefusals {
-		fillInUnmade(c)
+		addPlaceholders(c)
 	}
 	if p.isDryRun {
 		keepUnmigratedLabels(&spec, new(p.before.Services[spec.Name].Spec))
@@ -126,7 +126,7 @@ func (p Project) completeService(spec swarm.ServiceSpec, why purpose) (shoalapi.
 		spec.Labels[cluster.LabelContainerName] = name
 	}
 
-	login, err := p.findLogin(c.Image)
+	login, err := p.findCredentials(c.Image)
 	resolve, isLive := p.images().chooseImage(&spec, why >= forOutline)
 	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
 		c.Image = reference.FamiliarString(reference.TagNameOnly(named))
@@ -199,15 +199,15 @@ func (p Project) submit(ctx context.Context, why purpose, c consent) (result sho
 	}
 
 	result.Actions = append(stored, result.Actions...)
-	for _, warning := range findIdleSettings(p.stack, sub) {
+	for _, warning := range findIneffectiveSettings(p.stack, sub) {
 		finding := shoalapi.PlanFinding{Severity: shoalapi.SeverityWarning, Text: warning}
 		result.Findings = append(result.Findings, finding)
 	}
 	return result, nil
 }
 
-// findIdleSettings names the labels and options without effect in a submission's networks, secrets and configs.
-func findIdleSettings(stack *compose.Stack, sub shoalapi.Submission) (warnings []string) {
+// findIneffectiveSettings names the labels and options without effect in a submission's networks, secrets and configs.
+func findIneffectiveSettings(stack *compose.Stack, sub shoalapi.Submission) (warnings []string) {
 	for _, n := range sub.Networks {
 		warnings = append(warnings, daemon.NetworkWarnings(n.Name, stack.Networks[n.Name])...)
 	}
@@ -230,9 +230,9 @@ func post(
 	return result, daemon.WithoutPreamble(err)
 }
 
-// fillInUnmade gives a container stand-ins for an image that is yet to be built, and for its binds, which may
-// yet become copies. A dry run accepts any digest.
-func fillInUnmade(c *swarm.ContainerSpec) {
+// addPlaceholders gives a container placeholders for an image that is yet to be built, and for its binds, which may yet
+// become copies. A dry run accepts any digest.
+func addPlaceholders(c *swarm.ContainerSpec) {
 	if cluster.IsSwarmImage(c.Image) && cluster.SwarmImageID(c.Image) == "" {
 		c.Image += "@sha256:" + strings.Repeat("0", 64)
 	}

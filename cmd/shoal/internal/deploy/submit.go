@@ -92,8 +92,8 @@ func PlanAndSubmit(ctx context.Context, p Project) (Submitted, error) {
 	return Submit(ctx, planned)
 }
 
-// Resume stands in for [Plan] and [Submit] if another process has submitted the project: as the revision with the given
-// ID, or else as the latest.
+// Resume replaces [Plan] and [Submit] if another process has submitted the project: as the revision with the given ID,
+// or else as the latest.
 func Resume(ctx context.Context, p Project, id string) (Submitted, error) {
 	stack, err := observe.Inspect(ctx, p.cli, p.opts.Stack)
 
@@ -103,8 +103,8 @@ func Resume(ctx context.Context, p Project, id string) (Submitted, error) {
 	return s, err
 }
 
-// send makes a request, prints the answer, and returns s with it. Docker's lines take the place of a plan that was not
-// shown.
+// send makes a request, prints the answer, and returns s with it. If no plan was shown, it prints Docker's lines, such
+// as "Creating service web".
 func (s Submitted) send(
 	ctx context.Context, hasShownPlan bool, request func(context.Context) (shoalapi.Submitted, error),
 ) (Submitted, error) {
@@ -118,7 +118,7 @@ func (s Submitted) send(
 			}
 		}
 
-		s.out.PrintHandChanges(s.opts.Stack, s.ChangesByHand)
+		s.out.PrintManualChanges(s.opts.Stack, s.ChangesByHand)
 		s.out.PrintFindings(s.Findings)
 		if s.isDryRun && s.opts.Compose.IsComposeMode {
 			output.PrintStages(s.cli.Cli.Err(), s.Stages)
@@ -140,14 +140,14 @@ func (s Submitted) send(
 	return s, s.cli.HideInError(err)
 }
 
-// DescribeHandChanges returns a sentence for each change by hand that the submission keeps or undoes.
-func (s Submitted) DescribeHandChanges() (lines []string) {
+// DescribeManualChanges returns a sentence for each manual change that the submission keeps or undoes.
+func (s Submitted) DescribeManualChanges() (lines []string) {
 	for _, c := range s.ChangesByHand {
 		verb := "undoes"
 		if c.IsKept {
 			verb = "keeps"
 		}
-		change := output.DescribeHandChange(s.opts.Stack, c, time.Now())
+		change := output.DescribeManualChange(s.opts.Stack, c, time.Now())
 		lines = append(lines, "this "+verb+" a change by hand to "+change)
 	}
 	return lines

@@ -114,7 +114,7 @@ func warnOfStaleEnvMounts(out *output.Printer, stack *compose.Stack) {
 	for _, b := range stack.ListStaleEnvMounts() {
 		out.Warnf("%s does not get the stored variables in %s, which it mounts from %s: "+
 			"change that file too, or replace the mount with env_file",
-			b.Service, b.Target, compose.SpellPath(b.Source))
+			b.Service, b.Target, compose.FormatPath(b.Source))
 	}
 }
 

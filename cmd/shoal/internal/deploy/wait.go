@@ -43,7 +43,7 @@ func (s Submitted) Wait(ctx context.Context) error {
 	}
 
 	printer := s.out.Printer
-	if s.opts.IsQuiet { // success must not pass for "live"
+	if s.opts.IsQuiet { // an exit code of 0 alone would suggest that the revision is live
 		printer = progress.New(s.cli.Err(), s.cli.Err())
 	}
 
@@ -80,7 +80,7 @@ func (s Submitted) printOutcome(state string) {
 		isUnchanged = isUnchanged && (wasAtRest || cluster.Scheduled(&old.Spec))
 	}
 
-	describeLogin(s.out, s.opts)
+	describePreviewSignIn(s.out, s.opts)
 	if isUnchanged {
 		s.out.Printf("Nothing has changed since revision %d.", s.Number)
 		return

@@ -101,7 +101,7 @@ func (c *child) report(r shoalapi.ChildReport) {
 func (c *child) follow(ctx context.Context, job shoalapi.ChildJob) {
 	reportHead := func(head shoalapi.GitHead) { c.report(shoalapi.ChildReport{Head: &head}) }
 	if job.Deploy == nil {
-		git.NewClient().Look(ctx, job.Remotes, reportHead)
+		git.NewClient().PollHeads(ctx, job.Remotes, reportHead)
 		return
 	}
 
@@ -310,7 +310,7 @@ func (c *child) edit(ctx context.Context, job *shoalapi.StackEdit) (err error) {
 	c.report(shoalapi.ChildReport{
 		Applied:  true,
 		Revision: done.ID,
-		Warnings: slices.Concat(done.OwnWarnings, done.DetachWarnings, done.DescribeHandChanges()),
+		Warnings: slices.Concat(done.OwnWarnings, done.DetachWarnings, done.DescribeManualChanges()),
 		Findings: append(done.Findings, kept...),
 	})
 	return nil

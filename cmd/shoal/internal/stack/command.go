@@ -280,9 +280,9 @@ func readOptions(flags *pflag.FlagSet, dockerCLI command.Cli, o deploy.Options) 
 	}
 
 	if !isSet(flags, "with-registry-auth") {
-		o.Logins = deploy.SendNoLogins
+		o.Credentials = deploy.SendNoCredentials
 	} else if flags.Changed("with-registry-auth") {
-		o.Logins = deploy.ReplaceLogins
+		o.Credentials = deploy.ReplaceCredentials
 	}
 
 	o.Commands.AllowAll = isSet(flags, "run-commands")

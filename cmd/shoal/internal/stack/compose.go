@@ -262,7 +262,7 @@ func (p *project) areDone(ctx context.Context, names []string) bool {
 		return false
 	}
 
-	survey, err := observe.TakeSurvey(ctx, p.cli.Cli, p.name)
+	survey, err := observe.ReadStatus(ctx, p.cli.Cli, p.name)
 	return err == nil && !slices.ContainsFunc(services, func(s swarm.Service) bool { return !survey.IsDone(s.Spec.Name) })
 }
 

@@ -132,7 +132,7 @@ func (c filesCommand) status(ctx context.Context, paths []string) error {
 
 	var ignored []string
 	for _, name := range c.sync.Stack.Before.Ignored {
-		ignored = append(ignored, compose.SpellPath(name))
+		ignored = append(ignored, compose.FormatPath(name))
 	}
 	if len(ignored) > 0 {
 		fmt.Fprintln(out, progress.Wrap("Deploys leave the server's version of "+text.List(ignored)+".", "  "))
@@ -160,9 +160,9 @@ func printDifferences(out io.Writer, title string, all []upload.Difference, desc
 	var lines []*line
 	folders := map[string]*line{}
 	for _, d := range all {
-		l, isFolder := folders[path.Dir(d.Path)], strings.HasSuffix(d.Spell(), "/")
+		l, isFolder := folders[path.Dir(d.Path)], strings.HasSuffix(d.Format(), "/")
 		if l == nil || l.kind != describe(d) {
-			l = &line{kind: describe(d), name: text.Printable(d.Spell())}
+			l = &line{kind: describe(d), name: text.Printable(d.Format())}
 			lines = append(lines, l)
 		} else if !isFolder {
 			l.files++
@@ -203,7 +203,7 @@ func (c filesCommand) pull(ctx context.Context, paths []string) error {
 
 	if i := slices.IndexFunc(pulled, upload.Difference.IsOpen); i >= 0 {
 		c.sync.Stack.Progress.Warnf("a container is writing to %s: for a sound copy of a database, stop its service first",
-			text.Printable(pulled[i].Spell()))
+			text.Printable(pulled[i].Format()))
 	}
 	return err
 }
@@ -229,7 +229,7 @@ func (c filesCommand) ignore(ctx context.Context, paths []string) error {
 		switch {
 		case err != nil:
 		case !request.Undo:
-			err = c.sync.CheckLasts(typed)
+			err = c.sync.CheckInLastingFolder(typed)
 		case !slices.Contains(c.sync.Stack.Before.Ignored, source):
 			err = fmt.Errorf("%s is not ignored: see 'shoal files status'", typed)
 		}

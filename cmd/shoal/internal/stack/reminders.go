@@ -19,7 +19,7 @@ import (
 
 // printAdvice prints the maintenance that is due, and what the user could set up. That stays the same for months, and
 // so takes one line unless isInFull.
-func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, survey *observe.Survey, isInFull bool) {
+func printAdvice(ctx context.Context, dockerCLI command.Cli, stack string, survey *observe.Status, isInFull bool) {
 	out := dockerCLI.Out()
 	if survey.IsProtected {
 		fmt.Fprintf(out, "\nStack %s is protected.\n", stack)

@@ -81,7 +81,7 @@ func wake(ctx context.Context, dockerCLI command.Cli, name string, isForced bool
 		return err
 	}
 
-	stack, err := observe.TakeSurvey(ctx, dockerCLI, name)
+	stack, err := observe.ReadStatus(ctx, dockerCLI, name)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ job's failed run are shown, but do not change the exit code.`,
 			ctx, staleWarning := daemon.RecordStale(ctx)
 
 			report.Stack = args[0]
-			survey, err := observe.TakeSurvey(ctx, dockerCLI, args[0])
+			survey, err := observe.ReadStatus(ctx, dockerCLI, args[0])
 			if err != nil {
 				return err
 			}
@@ -92,7 +92,7 @@ func reportStatus(
 	ctx context.Context,
 	dockerCLI *dryrun.Cli,
 	stack string,
-	survey *observe.Survey,
+	survey *observe.Status,
 	report *observe.Report,
 ) error {
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {
@@ -106,7 +106,7 @@ func reportStatus(
 }
 
 func printStatus(
-	ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *observe.Survey, showsAdvice bool,
+	ctx context.Context, dockerCLI *dryrun.Cli, stack string, survey *observe.Status, showsAdvice bool,
 ) error {
 	previews, _ := listPreviews(ctx, dockerCLI, stack) // the status is useful without them
 	if len(survey.Services) == 0 && len(survey.Revisions) == 0 {

@@ -89,8 +89,8 @@ func (j *Job) nameContexts(describe func(input *Job) string) map[string]string {
 	return contexts
 }
 
-// adviseOnSwarmImage returns the way out if a build's failure is about an image of the swarm, and otherwise "". A
-// builder fetches none.
+// adviseOnSwarmImage returns a solution if a build's failure is about an image of the swarm, and otherwise "". Builders
+// cannot fetch such images.
 func (j *Job) adviseOnSwarmImage(message, node string) string {
 	if j.IsRemote() {
 		return ""

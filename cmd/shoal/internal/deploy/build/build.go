@@ -270,8 +270,8 @@ func (p *Plan) addPlatforms(ctx context.Context, j *Job, section *compose.Build,
 	return nil
 }
 
-// findImage returns the image that makes a job needless, or nil. One with more platforms will do, so that the loss of
-// a node restarts nothing.
+// findImage returns an existing image that was built from the job's sources, or nil. It may have more platforms than
+// needed, so that removing the last node of a platform causes no new build.
 func (p *Plan) findImage(j *Job) *shoalapi.SwarmImage {
 	alwaysRuns := slices.ContainsFunc(j.withInputs(), func(j *Job) bool {
 		return j.noCache || j.pull || j.IsRemote() || (j.addsFromURL() && p.isAdmin())

@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// needs is what a Dockerfile takes from outside. It may hold too much, and never too little: what is not understood
-// here makes the build get everything.
+// needs is what a Dockerfile takes from outside. It may list too much, but never too little: if an instruction is not
+// understood, the whole context is sent.
 type needs struct {
 	paths    []pathPattern // of the context
 	allPaths bool

@@ -148,7 +148,7 @@ func (p *Plan) describe(j *Job, out *progress.Printer) shoalapi.Build {
 	maps.Copy(build.Args, j.recipe.Args)
 
 	var err error
-	build.Logins, err = p.findLogins(j)
+	build.Logins, err = p.findCredentials(j)
 	if err != nil {
 		out.Warnf("service %s is built without some of your logins: %v", j.section.Service, err)
 	}
@@ -156,8 +156,8 @@ func (p *Plan) describe(j *Job, out *progress.Printer) shoalapi.Build {
 	return build
 }
 
-// findLogins returns the client's logins for the registries that a job may ask.
-func (p *Plan) findLogins(j *Job) (map[string]registry.AuthConfig, error) {
+// findCredentials returns the client's logins for the registries that a job may ask.
+func (p *Plan) findCredentials(j *Job) (map[string]registry.AuthConfig, error) {
 	config := p.cli.ConfigFile()
 	var hosts []string
 	var errs []error
@@ -257,7 +257,7 @@ func (p *Plan) runPart(
 			return part, last.explain(err, node)
 		}
 
-		out.Warnf("%s cannot build: %s", node.Name, wordRefusal(err))
+		out.Warnf("%s cannot build: %s", node.Name, formatRefusal(err))
 	}
 
 	return part, err
@@ -307,19 +307,19 @@ func (p *Plan) findResult(node shoalapi.Builder, j *Job) string {
 	return digest
 }
 
-func wordRefusal(err error) string {
+func formatRefusal(err error) string {
 	return strings.TrimPrefix(err.Error(), "Error response from daemon: ")
 }
 
-// explain words the error of a job on a node, with the line at fault and the end of the failed step's output.
+// explain formats the error of a job on a node, with the line at fault and the end of the failed step's output.
 func (j *Job) explain(err error, node shoalapi.Builder) error {
 	if errdefs.IsPermissionDenied(err) {
-		return errorAt(j.section.Position(), j.section, "%s", wordRefusal(err))
+		return errorAt(j.section.Position(), j.section, "%s", formatRefusal(err))
 	}
 
 	failure, ok := errors.AsType[failedError](err)
 	if !ok {
-		lost := errorAt(j.section.Position(), j.section, "cannot build on %s: %s", node.Name, wordRefusal(err))
+		lost := errorAt(j.section.Position(), j.section, "cannot build on %s: %s", node.Name, formatRefusal(err))
 		return errdefs.ErrUnavailable.WithMessage(lost.Error()) // the same build may yet succeed
 	}
 

@@ -36,7 +36,8 @@ const (
 // ErrNoLeader goes with an answer from a manager's own replica, which may lack even the revision that was submitted.
 var ErrNoLeader = errors.New("the swarm has no leader")
 
-// Brief returns the state of a stack, without what takes reading its revisions. With [ErrNoLeader] it is stale.
+// Brief returns the state of a stack, without the fields for which the daemon must parse its revisions. With
+// [ErrNoLeader] it is stale.
 func Brief(ctx context.Context, cli command.Cli, name string) (shoalapi.Stack, error) {
 	return fetch[shoalapi.Stack](ctx, cli, name, shoalapi.PathStack.For(name)+"?brief=1")
 }

@@ -35,10 +35,10 @@ func (r Snapshot) advise(stack shoalapi.Stack, stuck []serviceView) string {
 		if s.IsDown && stack.RollbackTarget > 0 && !slices.Contains(unstarted, s.Name) {
 			down = append(down, s.Name)
 		}
-		isSpared := func(f cluster.Finding) bool {
+		isKeptRunning := func(f cluster.Finding) bool {
 			return f.IsOverdue && !f.IsOutdated && f.Kind != cluster.FindingRoute
 		}
-		if slices.ContainsFunc(s.Findings, isSpared) {
+		if slices.ContainsFunc(s.Findings, isKeptRunning) {
 			overdue = append(overdue, s.Name)
 		}
 	}
@@ -62,20 +62,20 @@ func (r Snapshot) advise(stack shoalapi.Stack, stuck []serviceView) string {
 		mayTryOldCode: slices.ContainsFunc(r.outcome.Stayed, isBroken) || len(overdue) > 0,
 	}
 
-	way := f.chooseWayOut()
+	advised := f.chooseRecovery()
 	onlyNewAreStuck := len(old)+len(returned) == 0 && len(unstarted) > 0
-	if way.purpose == "" || (onlyNewAreStuck && way.restore == nil && !f.mayTryOldCode) {
+	if advised.purpose == "" || (onlyNewAreStuck && advised.restore == nil && !f.mayTryOldCode) {
 		return strings.Join(slices.Concat(lines, offerToOpen(r.stack, r.outcome), []string{adviceToFix}), "\n")
 	}
 
-	for _, choice := range f.listChoices(way) {
+	for _, choice := range f.listChoices(advised) {
 		var refused []shoalapi.PlanFinding
 		if r.listRefused != nil {
 			refused = r.listRefused(choice, stack)
 		}
 		lines = append(lines, choice.offer(refused))
 	}
-	if way.isOptional {
+	if advised.isOptional {
 		lines = append(lines, adviceToFix)
 	}
 	return strings.Join(lines, "\n")

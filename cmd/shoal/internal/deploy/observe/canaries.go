@@ -75,9 +75,9 @@ func (d *deadline) restart() {
 func (r Snapshot) waitsForUser() (waits bool) {
 	for _, s := range r.services {
 		switch {
-		case s.trial.WaitsForUser():
+		case s.canaries.WaitsForUser():
 			waits = true
-		case s.trial.IsOpen():
+		case s.canaries.IsOpen():
 			return false
 		case !s.isUp() && s.WaitsFor == "" && len(s.Steps.WaitsFor) == 0:
 			return false
@@ -89,8 +89,8 @@ func (r Snapshot) waitsForUser() (waits bool) {
 // PrintAwaitingPromotion prints the services whose canaries wait for a user, and reports whether there are any.
 func (r Snapshot) PrintAwaitingPromotion(printer *progress.Printer) (found bool) {
 	for _, s := range r.services {
-		if s.trial.WaitsForUser() {
-			printer.Printf("%s%s\n%s", titleOf(s.Name, r.services), s.trial.Waiting(), canary.Advice(s.Name))
+		if s.canaries.WaitsForUser() {
+			printer.Printf("%s%s\n%s", titleOf(s.Name, r.services), s.canaries.Waiting(), canary.Advice(s.Name))
 			found = true
 		}
 	}

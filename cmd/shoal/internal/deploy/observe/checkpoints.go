@@ -40,8 +40,8 @@ func (r *rollout) showCheckpoint() {
 	r.hasShownCheckpoint = true
 
 	line, why := r.describeCheckpoint(), daemon.Printable(r.outcome.NoCheckpoint)
-	if line != "" && r.board != nil {
-		r.board.printer.Printf("%s", progress.Wrap(line, "  "))
+	if line != "" && r.table != nil {
+		r.table.printer.Printf("%s", progress.Wrap(line, "  "))
 	}
 
 	// The swarm warns only of a checkpoint that a label has asked for.

@@ -31,35 +31,36 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 
 	api, stderr := r.cli.Client(), r.cli.Err()
 	cause = fmt.Errorf("stack %s did not converge: %w", r.stack, cause)
-	if r.board != nil { // `stack deploy` keeps the one line that scripts may read
+	if r.table != nil { // `stack deploy` keeps the one line that scripts may read
 		cause = output.WrapError(cause)
 	}
 
 	hasFailed := r.outcome.State == cluster.RevisionFailed
-	stepFailed := slices.ContainsFunc(r.services, func(s serviceView) bool { return lastStep(s.Steps).Failure != "" })
+	hookFailed := slices.ContainsFunc(r.services, func(s serviceView) bool { return lastHook(s.Steps).Failure != "" })
 
 	var stuck []serviceView // their tasks never got the new template
 	othersFailed := false
 	for _, s := range r.services {
-		step, counts := lastStep(s.Steps), cmp.Or(s.api.ServiceStatus, &swarm.ServiceStatus{})
+		step, counts := lastHook(s.Steps), cmp.Or(s.api.ServiceStatus, &swarm.ServiceStatus{})
 		switch {
 		case s.Steps.Held, step.Failure != "":
 			stuck = append(stuck, s)
-			r.explainHold(ctx, s)
+			r.explainHookWait(ctx, s)
 		case s.Name == r.outcome.Service && r.outcome.WentBack && !slices.Contains(r.outcome.Stayed, s.Name):
 			othersFailed = true
 			r.explainUndone(ctx, s)
 		case s.is(status.Failed), s.Name == r.outcome.Service:
 			othersFailed = true
 			r.explainTasks(ctx, stderr, api, s, r.now())
-		case s.trial.IsOpen():
-			fmt.Fprintln(stderr, progress.Wrap("service "+s.Name+": "+s.trial.Status(), "    "))
+		case s.canaries.IsOpen():
+			fmt.Fprintln(stderr, progress.Wrap("service "+s.Name+": "+s.canaries.Status(), "    "))
 			if s.Canary.Running < s.Canary.Tasks {
 				r.explainTasks(ctx, stderr, api, s, r.now())
 			}
 		case s.WaitsFor != "", s.ID == "", s.isPulling:
 			stuck = append(stuck, s)
-		case s.isUp(), stepFailed, hasFailed && s.ID != r.before[s.Name].ID && r.before[s.Name].ID != "", // it has returned
+		case s.isUp(), hookFailed,
+			hasFailed && s.ID != r.before[s.Name].ID && r.before[s.Name].ID != "", // the rollback has recreated it
 			hasFailed && counts.RunningTasks == counts.DesiredTasks:
 		default:
 			r.explainTasks(ctx, stderr, api, s, r.now())
@@ -68,18 +69,18 @@ func (r *rollout) explain(ctx context.Context, cause error) error {
 
 	stack, _ := Inspect(ctx, r.cli, r.stack) // the advice is only less exact without it
 	switch {
-	case r.board == nil && !r.outcome.WentBack && (len(stuck) == 0 || othersFailed && len(r.submitted.Stages) < 2):
+	case r.table == nil && !r.outcome.WentBack && (len(stuck) == 0 || othersFailed && len(r.submitted.Stages) < 2):
 		return cause
-	case hasFailed && stepFailed && !othersFailed:
+	case hasFailed && hookFailed && !othersFailed:
 		return errors.New(r.advise(stack, stuck))
 	}
 	return fmt.Errorf("%w\n%s", cause, r.advise(stack, stuck))
 }
 
-func (r *rollout) explainHold(ctx context.Context, s serviceView) {
-	step := lastStep(s.Steps)
+func (r *rollout) explainHookWait(ctx context.Context, s serviceView) {
+	step := lastHook(s.Steps)
 	if step.Task != "" || !s.is(status.Failed) { // otherwise its dependency has failed, and is named
-		fmt.Fprintln(r.cli.Err(), progress.Wrap(titleOf(s.Name, r.services)+describeHold(s.Steps), "    "))
+		fmt.Fprintln(r.cli.Err(), progress.Wrap(titleOf(s.Name, r.services)+describeHookWait(s.Steps), "    "))
 	}
 	if step.Task != "" {
 		fmt.Fprint(r.cli.Err(), tasklog.Read(ctx, r.cli.Client(), step.Task))

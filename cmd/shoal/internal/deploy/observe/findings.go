@@ -41,7 +41,7 @@ func formatFinding(f cluster.Finding) string { return progress.Wrap("  "+f.Strin
 
 // describeFindings returns the lines below the row of a service that the rollout waits for. An exit or a slow start is
 // followed by lines of the program's log, which usually hold the cause. now is the daemon's time.
-func (b *board) describeFindings(
+func (p *progressTable) describeFindings(
 	ctx context.Context,
 	view serviceView,
 	now time.Time,
@@ -49,10 +49,10 @@ func (b *board) describeFindings(
 	var out strings.Builder
 	tails := map[string]logTail{}
 	addTail := func(task string, mayGrow bool) {
-		tail, isRead := b.logTails[view.Name][task]
+		tail, isRead := p.logTails[view.Name][task]
 		if !isRead || (mayGrow && now.Sub(tail.readAt) >= slowStart) {
 			logCtx, cancel := context.WithTimeout(ctx, logTailTimeout)
-			tail = logTail{tasklog.Read(logCtx, b.cli.Client(), task), now}
+			tail = logTail{tasklog.Read(logCtx, p.cli.Client(), task), now}
 			cancel()
 		}
 		tails[task] = tail
@@ -62,13 +62,13 @@ func (b *board) describeFindings(
 	isRollingBack := status.HasUpdateState(&view.api, swarm.UpdateStateRollbackStarted)
 	for _, f := range view.Findings {
 		isOfEarlierDeploy := f.IsOutdated && !f.WasRolledBack
-		if isOfEarlierDeploy || slices.Contains(closingKinds, f.Kind) {
+		if isOfEarlierDeploy || slices.Contains(finalKinds, f.Kind) {
 			continue
 		}
 
 		// A terminal erases these lines. A log gets the cause of a rollback once, at its end.
 		hasFindings = true
-		if isRollingBack && !b.cli.Out().IsTerminal() {
+		if isRollingBack && !p.cli.Out().IsTerminal() {
 			continue
 		}
 
@@ -83,34 +83,34 @@ func (b *board) describeFindings(
 	}
 	if i := slices.IndexFunc(view.tasks, isSlow); i >= 0 && len(tails) == 0 {
 		addTail(view.tasks[i].ID, true)
-		b.noteInterrupt()
+		p.noteInterrupt()
 	}
 
-	b.logTails[view.Name] = tails
+	p.logTails[view.Name] = tails
 	return out.String(), hasFindings
 }
 
-// closingKinds lists the findings that do not explain a wait. They are printed when the revision is live.
-var closingKinds = []cluster.FindingKind{cluster.FindingCertificate, cluster.FindingKilled, cluster.FindingWarning}
+// finalKinds lists the findings that do not explain a wait. They are printed when the revision is live.
+var finalKinds = []cluster.FindingKind{cluster.FindingCertificate, cluster.FindingKilled, cluster.FindingWarning}
 
 // noteInterrupt says once that the user need not sit through a long wait.
-func (b *board) noteInterrupt() {
-	if !b.printed[interruptNote] {
-		b.printed[interruptNote] = true
-		b.printer.Printf("%s", interruptNote)
+func (p *progressTable) noteInterrupt() {
+	if !p.printed[interruptNote] {
+		p.printed[interruptNote] = true
+		p.printer.Printf("%s", interruptNote)
 	}
 }
 
 // readNewLogLines returns the excerpt of a task's log, unless the progress has left the same lines in the output.
 func (r *rollout) readNewLogLines(ctx context.Context, api client.APIClient, task string, until time.Time) string {
 	lines := tasklog.ReadUntil(ctx, api, task, until)
-	if r.board != nil && r.board.printer.HasLogged(lines) {
+	if r.table != nil && r.table.printer.HasLogged(lines) {
 		return ""
 	}
 	return lines
 }
 
-// noteWantedTasks records the tasks that Shoal had not begun to stop at a time, which is from before the last look.
+// noteWantedTasks records the tasks that Shoal had not begun to stop at a time, which is from before the last refresh.
 func (r *rollout) noteWantedTasks(at time.Time) {
 	for _, s := range r.services {
 		for _, t := range s.tasks {
@@ -165,7 +165,7 @@ func (r Snapshot) WarnOfFindings(printer *progress.Printer, printed []string, ea
 		hasNewTasks := existed && !cluster.SameTasks(&old.Spec, &s.api.Spec)
 		for _, f := range s.Findings {
 			// Many programs exit until their database is up. That is over once the revision is live.
-			isLasting := s.IsDown || slices.Contains(lastingKinds, f.Kind)
+			isLasting := s.IsDown || slices.Contains(persistentKinds, f.Kind)
 			if f.Kind == cluster.FindingKilled {
 				isLasting = hasNewTasks
 			}
@@ -208,8 +208,8 @@ func hadFinding(services []shoalapi.StackService, name string, f cluster.Finding
 	})
 }
 
-// lastingKinds lists the findings that hold although all tasks run.
-var lastingKinds = []cluster.FindingKind{
+// persistentKinds lists the findings that hold although all tasks run.
+var persistentKinds = []cluster.FindingKind{
 	cluster.FindingLoopback, cluster.FindingWrongPort, cluster.FindingNotListening, cluster.FindingIdlePort,
 	cluster.FindingCertificate, cluster.FindingNoAddress, cluster.FindingWarning, cluster.FindingPaused,
 }

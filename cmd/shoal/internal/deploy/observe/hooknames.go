@@ -36,7 +36,7 @@ var failedHook = regexp.MustCompile(`\b((?:pre_start|post_start|pre_stop) \S+) .
 
 // HideHookArguments leaves only the program in the name of each hook. Without the files of the deploy, nothing tells
 // which arguments came from variables.
-func (s *Survey) HideHookArguments() {
+func (s *Status) HideHookArguments() {
 	var pairs []string
 	for _, service := range s.Services {
 		for _, step := range service.Steps.Steps {

@@ -35,7 +35,7 @@ func ReadStack(ctx context.Context, cli command.Cli, name string) (s deployed.St
 
 	informAdvice(ctx, name, s.State)
 
-	// What was read ahead came in any order, which only a stack at rest can bear.
+	// Responses that were read ahead arrive in any order, so they may contradict each other during a rollout.
 	if deployed.Latest(s.State).State != cluster.RevisionLive {
 		daemon.DropReadAhead(ctx)
 	}

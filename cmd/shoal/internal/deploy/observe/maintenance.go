@@ -57,7 +57,7 @@ func listPublishedPorts(services []shoalapi.StackService) (ports []string) {
 }
 
 // describeMaintenance returns a paragraph on the stack's maintenance, or "" if there is none.
-func (s *Survey) describeMaintenance() string {
+func (s *Status) describeMaintenance() string {
 	m := s.Maintenance
 	if m == nil || !m.IsOn {
 		return ""

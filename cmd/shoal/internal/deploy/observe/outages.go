@@ -31,7 +31,7 @@ func newOutageLog(printer *progress.Printer) outageLog {
 	return outageLog{printer: printer, longest: map[string]time.Duration{}, began: map[string]time.Time{}}
 }
 
-// note adds a look at a service. now is the daemon's time.
+// note records whether a service is down. now is the daemon's time.
 func (l *outageLog) note(s serviceView, now time.Time) {
 	if s.Outage != nil {
 		l.began[s.Name] = now.Add(-s.Outage.Length - s.outageAge)
@@ -45,7 +45,7 @@ func (l *outageLog) note(s serviceView, now time.Time) {
 	}
 	delete(l.began, s.Name)
 
-	// The looks may be seconds apart, so the end is read from the first task that runs.
+	// Refreshes may be seconds apart, so the end is read from the first task that runs.
 	var lengths []time.Duration
 	for _, t := range s.tasks {
 		if t.Status.State == swarm.TaskStateRunning {
@@ -72,7 +72,7 @@ func (r *rollout) announceOutage(s serviceView) {
 	}
 
 	var wait, offer string
-	switch step := lastStep(s.Steps); {
+	switch step := lastHook(s.Steps); {
 	case s.Steps.Held && step.Task != "" && step.Ended.IsZero(): // the rollback of a stack would let the hook finish
 		wait = "Shoal waits for as long as its pre_start hook runs."
 		offer = advice.Command{"service", "rollback", s.Name}.Offer("To stop the hook, and go back")
@@ -102,13 +102,14 @@ func (r *rollout) announceOutage(s serviceView) {
 
 // offerToEndWait returns the lines that advise the rollback of a revision that is still rolling out.
 func (r Snapshot) offerToEndWait() string {
-	way := wayOut{stack: r.stack, purpose: fmt.Sprintf("To stop that task, and return to revision %d", r.lastLive)}
+	purpose := fmt.Sprintf("To stop that task, and return to revision %d", r.lastLive)
+	advised := recovery{stack: r.stack, purpose: purpose}
 
 	var refused []shoalapi.PlanFinding
 	if r.listRefused != nil {
-		refused = r.listRefused(way, shoalapi.Stack{IsProtected: r.isProtected})
+		refused = r.listRefused(advised, shoalapi.Stack{IsProtected: r.isProtected})
 	}
-	return way.offer(refused)
+	return advised.offer(refused)
 }
 
 // warnOfOutages names the services that serve again, but were down for longer than their connections wait.

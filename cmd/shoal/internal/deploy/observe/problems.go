@@ -18,7 +18,7 @@ func isDown(s shoalapi.StackService) bool {
 }
 
 // listMissed returns the services that should serve, and were removed.
-func (s *Survey) listMissed() (names []string) {
+func (s *Status) listMissed() (names []string) {
 	for _, c := range s.ChangesByHand {
 		if c.IsDown {
 			names = append(names, c.Service)
@@ -28,7 +28,7 @@ func (s *Survey) listMissed() (names []string) {
 }
 
 // listBlocked returns the services with a route that responds with 503 because of its labels or a lock.
-func (s *Survey) listBlocked() (names []string) {
+func (s *Status) listBlocked() (names []string) {
 	for _, service := range s.Services {
 		if len(service.BlockedRoutes) > 0 {
 			names = append(names, service.Name)
@@ -38,7 +38,7 @@ func (s *Survey) listBlocked() (names []string) {
 }
 
 // describeProblems returns a paragraph with the problems of the stack's services and its firing alerts, or "".
-func (s *Survey) describeProblems() string {
+func (s *Status) describeProblems() string {
 	if s.IsStale { // the command's error says why nothing is known
 		return ""
 	}
@@ -99,7 +99,7 @@ func (s *Survey) describeProblems() string {
 }
 
 // describeOutage returns the error for a stack whose services do not all serve.
-func (s *Survey) describeOutage() error {
+func (s *Status) describeOutage() error {
 	var states []string
 	byState := map[string][]string{}
 	for _, service := range s.Services {

@@ -42,7 +42,7 @@ type ServiceReport struct {
 	// IsDown means that the service should serve, and does not.
 	IsDown           bool
 	Running, Desired uint64
-	// Revision is the number of the revision whose spec the service has, or 0 if it was changed by hand.
+	// Revision is the number of the revision whose spec the service has, or 0 if it was changed manually.
 	Revision  int
 	Addresses []string
 	// Verdict says whether the service is as it should be. It is nil if the manager is too old, or has no leader.
@@ -54,8 +54,8 @@ type ServiceReport struct {
 	HasOpenPaths bool `json:",omitempty"`
 }
 
-// Report returns the survey for programs. The caller sets OK and Error.
-func (s *Survey) Report(ctx context.Context, cli command.Cli) Report {
+// Report returns the status as `--format json` prints it. The caller sets OK and Error.
+func (s *Status) Report(ctx context.Context, cli command.Cli) Report {
 	report := Report{Stack: s.name, ChangesByHand: s.ChangesByHand}
 	if latest := deployed.Latest(s.Stack); latest.Number > 0 {
 		report.Revision = &latest.Outcome
@@ -100,7 +100,7 @@ func ReportRevision(ctx context.Context, cli *dryrun.Cli, name, revisionID strin
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
 	defer cancel()
 
-	survey, err := TakeSurvey(ctx, cli, name)
+	survey, err := ReadStatus(ctx, cli, name)
 	if err != nil {
 		return Report{}, err
 	}

@@ -1,4 +1,4 @@
-// Package observe shows what the swarm says of a stack: [Await] follows a submitted revision, and [TakeSurvey] reads a
+// Package observe shows what the swarm says of a stack: [Await] follows a submitted revision, and [ReadStatus] reads a
 // stack at one moment. Both give the same advice for a failure. The package changes nothing in the swarm.
 package observe
 
@@ -67,16 +67,18 @@ func Await(ctx context.Context, cli *dryrun.Cli, printer *progress.Printer, w Wa
 		outages:         newOutageLog(printer),
 	}
 	r.earlierCheckpoint = findNewestCheckpoint(w.Before.State)
-	r.listRefused = func(way wayOut, s shoalapi.Stack) []shoalapi.PlanFinding { return way.listRefused(ctx, cli, s) }
+	r.listRefused = func(advised recovery, s shoalapi.Stack) []shoalapi.PlanFinding {
+		return advised.listRefused(ctx, cli, s)
+	}
 	if w.ShowsProgress {
-		r.board = newBoard(ctx, cli, printer)
+		r.table = newProgressTable(ctx, cli, printer)
 	}
 
 	err := r.await(ctx, w.Timeout)
 	return r.Snapshot, cli.HideInError(err)
 }
 
-// Snapshot is a submitted revision as one look has seen it. The verdicts and the advice need nothing else.
+// Snapshot is a submitted revision at one moment. The verdicts and the advice need nothing else.
 type Snapshot struct {
 	stack             string
 	submitted         shoalapi.Submitted
@@ -84,8 +86,8 @@ type Snapshot struct {
 	before            map[string]swarm.Service // the services before it, by name
 	earlierCheckpoint time.Time                // that of the newest checkpoint before it
 
-	// listRefused, if set, is [wayOut.listRefused].
-	listRefused func(wayOut, shoalapi.Stack) []shoalapi.PlanFinding
+	// listRefused, if set, is [recovery.listRefused].
+	listRefused func(recovery, shoalapi.Stack) []shoalapi.PlanFinding
 
 	outcome     cluster.Outcome
 	services    []serviceView // by name
@@ -96,13 +98,13 @@ type Snapshot struct {
 	lastLive    int // the number of the last live revision before the latest
 }
 
-// rollout is the loop that waits for a revision, with what it remembers between its looks.
+// rollout is the loop that waits for a revision, with what it remembers between refreshes.
 type rollout struct {
-	Snapshot // of the last look
+	Snapshot // of the last refresh
 
 	cli             command.Cli
 	watch           *deployed.Watch
-	board           *board // nil to show no progress
+	table           *progressTable // nil to show no progress
 	deadline        *deadline
 	now             func() time.Time // by the daemon's clock
 	sentAt          time.Time        // by the client's
@@ -132,13 +134,13 @@ func (r *rollout) await(parent context.Context, timeout time.Duration) error {
 	if err == nil {
 		err = r.awaitCopies(ctx)
 	}
-	r.board.close()
+	r.table.close()
 	if r.outcome.State == cluster.RevisionLive || r.outcome.State == cluster.RevisionFailed {
 		r.warnOfOutages()
 	}
 
 	switch {
-	case err == nil && r.board == nil:
+	case err == nil && r.table == nil:
 		r.PrintAwaitingPromotion(progress.New(r.cli.Err(), r.cli.Err()))
 		return nil
 	case err == nil, errors.Is(err, ErrInputsChanged), errors.Is(err, ErrOvertaken):
@@ -156,7 +158,7 @@ func (r *rollout) await(parent context.Context, timeout time.Duration) error {
 	defer cancel()
 
 	if r.services == nil { // the timeout came before the first answer
-		_ = r.look(ctx) // err stands in any case
+		_ = r.refresh(ctx) // the caller gets the timeout's error in any case
 	}
 	return r.explain(ctx, err)
 }
@@ -231,14 +233,14 @@ func (r Snapshot) checkUnpaused(mindsPause func(service string) bool) error {
 // check reports whether the wait is over, and returns an error if the revision will not go live.
 func (r *rollout) check(ctx context.Context) (done bool, err error) {
 	asked, askedByDaemon := time.Now(), r.now()
-	lookCtx, cancel := context.WithDeadline(ctx, cmp.Or(r.silentSince, asked).Add(daemon.MaxSilence+time.Second))
+	refreshCtx, cancel := context.WithDeadline(ctx, cmp.Or(r.silentSince, asked).Add(daemon.MaxSilence+time.Second))
 	defer cancel()
 
-	if err := r.look(lookCtx); err != nil {
+	if err := r.refresh(refreshCtx); err != nil {
 		if ctx.Err() == nil {
 			r.silentSince = cmp.Or(r.silentSince, asked)
 		}
-		return false, r.bearSilence(ctx, err)
+		return false, r.tolerateSilence(ctx, err)
 	}
 
 	r.silentSince = time.Time{}
@@ -268,19 +270,19 @@ func (r *rollout) check(ctx context.Context) (done bool, err error) {
 	return r.waitsForUser(), nil
 }
 
-// showProgress updates the board, and gives canaries and updates their time.
+// showProgress updates the table, and extends the deadline for canaries and for running updates.
 func (r *rollout) showProgress(ctx context.Context) {
 	r.showCheckpoint()
 	r.grantTimeForData()
 	for _, s := range r.services {
 		if r.outcome.Reason == "" || s.is(status.Updating) { // what comes up after a failure may be the earlier revision
-			r.board.show(ctx, titleOf(s.Name, r.services), s, r.now())
+			r.table.show(ctx, titleOf(s.Name, r.services), s, r.now())
 		}
 
 		r.outages.note(s, r.now())
 		r.announceOutage(s)
 		r.announceRerun(s)
-		if s.trial.IsOpen() && s.Canary.PromoteAfter > 0 {
+		if s.canaries.IsOpen() && s.Canary.PromoteAfter > 0 {
 			r.deadline.grant(s.ID, s.Canary.PromoteAfter+verdictDelay)
 		}
 		if !r.isTimeoutGiven {
@@ -306,8 +308,8 @@ func (r *rollout) grantReadyTime(s serviceView) {
 	r.deadline.grant(phase, cluster.ReadyTimeout(s.api.Spec.Labels))
 }
 
-// bearSilence returns the error of a request only once the daemon has failed to answer for too long.
-func (r *rollout) bearSilence(ctx context.Context, err error) error {
+// tolerateSilence returns the error of a request only once the daemon has failed to answer for too long.
+func (r *rollout) tolerateSilence(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
 	}
@@ -319,13 +321,13 @@ func (r *rollout) bearSilence(ctx context.Context, err error) error {
 	}
 
 	if !errdefs.IsNotFound(err) { // a service was pruned between two requests
-		r.board.showSilence()
+		r.table.showSilence()
 	}
 	return nil
 }
 
-// lastStep returns the step that was started last, or a zero one.
-func lastStep(steps shoalapi.Steps) (last shoalapi.Step) {
+// lastHook returns the pre_start hook that was started last, or a zero one.
+func lastHook(steps shoalapi.Steps) (last shoalapi.Step) {
 	if n := len(steps.Steps); n > 0 {
 		return steps.Steps[n-1]
 	}
@@ -351,7 +353,7 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 		var images []shoalapi.SwarmImage
 		_, err := daemon.GetJSON(ctx, r.cli, shoalapi.PathImages, &images)
 		if err != nil {
-			return false, r.bearSilence(ctx, err)
+			return false, r.tolerateSilence(ctx, err)
 		}
 
 		single, problem, obstacle, r.silentSince = nil, "", "", time.Time{}
@@ -367,10 +369,10 @@ func (r *rollout) awaitCopies(ctx context.Context) error {
 			}
 		}
 
-		r.board.showCopying(cmp.Or(daemon.Printable(problem), text.List(single)))
+		r.table.showCopying(cmp.Or(daemon.Printable(problem), text.List(single)))
 		return len(single) == 0, nil
 	})
-	r.board.close()
+	r.table.close()
 	if err == nil && obstacle != "" {
 		warning := "WARNING: no second node can keep a copy. " + daemon.Printable(obstacle)
 		fmt.Fprintln(r.cli.Err(), progress.Wrap(warning, "  "))

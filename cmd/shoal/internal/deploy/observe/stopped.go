@@ -7,7 +7,7 @@ import (
 )
 
 // UsesVolume reports whether one of the stack's services needs a volume, or will when it is started again.
-func (s *Survey) UsesVolume(v cluster.VolumeStatus) bool {
+func (s *Status) UsesVolume(v cluster.VolumeStatus) bool {
 	for _, service := range s.services {
 		if deployed.UsesVolume(&service.Spec, &v) {
 			return true

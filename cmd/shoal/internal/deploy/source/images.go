@@ -34,8 +34,8 @@ func ListImages(ctx context.Context, cli command.Cli, stack string) (images Imag
 // Find returns an image of the stack with this Source, of which a node has a copy, or nil. It prefers the one that a
 // service runs, given by its reference. fits, if set, may refuse images.
 //
-// An admin takes an operator's word for a Source only if the service runs that image already. Otherwise an operator
-// could choose what goes into a service outside the fence.
+// An admin trusts the Source that an operator has stated only if the service runs that image already. Otherwise an
+// operator could choose what goes into a service outside the fence.
 func (all Images) Find(stack, source, deployed string, fits func(*shoalapi.SwarmImage) bool) *shoalapi.SwarmImage {
 	var found *shoalapi.SwarmImage
 	for i := range all {

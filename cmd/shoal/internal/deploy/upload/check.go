@@ -23,7 +23,7 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// delivery is a new version of a folder.
+// delivery is the set of local files that a deploy brings into a lasting folder on a node.
 type delivery struct {
 	filelist.Delivery
 	// uploads has what a large folder's node lacks. The content of other folders travels in their image.
@@ -40,9 +40,9 @@ func (s *Sender) newDelivery(f *Folder) *delivery {
 	return d
 }
 
-// Conflict is a file that a deploy cannot bring without undoing a container's work.
+// Conflict is a file that a deploy cannot send without overwriting or deleting what a container has written.
 type Conflict struct {
-	// Path is relative to the Compose file. Reason is worded to follow it.
+	// Path is relative to the Compose file. Reason continues a sentence that begins with the path.
 	Path, Reason string
 	// Folder is the mounted path that has it.
 	Folder string
@@ -98,8 +98,8 @@ func (s *Sender) HasUploads() bool {
 	})
 }
 
-// listHomes returns a folder's volume on each node that has it and is up.
-func (s *Sender) listHomes(f *Folder) (homes []remote) {
+// listPrimaries returns a folder's volume on each node that has it and is up.
+func (s *Sender) listPrimaries(f *Folder) (homes []remote) {
 	for _, v := range s.Stack.Volumes {
 		if v.Name == f.Volume && !v.Lost {
 			homes = append(homes, s.newRemote(f, shoalapi.Builder{ID: v.HomeID, Name: v.Home}))
@@ -122,7 +122,7 @@ func (s *Sender) newRemote(f *Folder, node shoalapi.Builder) remote {
 
 // findRemotes returns the volumes to compare a folder with.
 func (s *Sender) findRemotes(ctx context.Context, f *Folder, choices []Choice) ([]remote, error) {
-	known := s.listHomes(f)
+	known := s.listPrimaries(f)
 	if !f.files.isLarge() {
 		return known, nil
 	}
@@ -157,7 +157,8 @@ func (s *Sender) findRemotes(ctx context.Context, f *Folder, choices []Choice) (
 	return s.imported[f.Volume], nil
 }
 
-// describePlacement returns what binds the services that mount a folder's volume, or share a volume with those.
+// describePlacement returns the placement rules of the services that mount a folder's volume, or share a volume with
+// those.
 func (s *Sender) describePlacement(f *Folder, choices []Choice) (p shoalapi.FolderPlacement, isOnEachNode bool) {
 	volumes := map[string][]string{} // by service
 	for service := range s.Stack.Specs {
@@ -197,7 +198,7 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 		return nil, err
 	}
 
-	// A new clone lacks what Git ignores, and so does one that leaves it out. That is no deletion.
+	// A file that Git ignores is missing in a new clone, and with --skip-untracked. It must not count as deleted.
 	rules := s.Stack.newIgnoreRules(f)
 	maps.Copy(d.Pulled, s.Stack.readPulled(f.Volume).listCurrent(f, state.Base))
 	changes := slices.DeleteFunc(d.Compare(state.Base, f.Subpath), func(c filelist.Change) bool {
@@ -271,7 +272,7 @@ func (s *Sender) takeCopies(ctx context.Context, f *Folder) error {
 	}
 
 	nodes := slices.Sorted(maps.Keys(copies))
-	if known := s.listHomes(f); !isOnEachNode && len(nodes) > 0 {
+	if known := s.listPrimaries(f); !isOnEachNode && len(nodes) > 0 {
 		home := nodes[0]
 		if len(known) > 0 {
 			home = known[0].node.ID
@@ -313,4 +314,4 @@ func (s *Sender) listNodesOf(ctx context.Context, service string) (nodes []strin
 	return slices.Compact(slices.Sorted(maps.Values(bySlot))), err
 }
 
-func (c Conflict) String() string { return compose.SpellPath(c.Path) + " " + c.Reason }
+func (c Conflict) String() string { return compose.FormatPath(c.Path) + " " + c.Reason }

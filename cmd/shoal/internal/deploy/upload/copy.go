@@ -64,7 +64,7 @@ func (s Stack) describeCopy(relative string, kind sourceKind, leftOut []string) 
 // readCopy is [Copy.read], once for equal copies.
 func (p *planner) readCopy(ctx context.Context, c Copy) (_ *hashedListing, err error) {
 	if p.listings[c] == nil {
-		step := p.Progress.StartQuietly("Reading " + spell(c.Source))
+		step := p.Progress.StartQuietly("Reading " + formatPath(c.Source))
 		defer step.End("")
 
 		p.listings[c], err = c.read(ctx)
@@ -107,7 +107,7 @@ type listing struct {
 	opened       []string // the untracked entries that become readable for all
 }
 
-// read lists and hashes the source. Its error is worded to follow the source's name.
+// read lists and hashes the source. Its error continues a sentence that begins with the source's name.
 func (c Copy) read(ctx context.Context) (*hashedListing, error) {
 	l := &listing{Copy: c, skipped: filelist.NewSet(strings.Split(c.leftOut, "\x00")...)}
 	limit := source.Limit{Size: maxSize, Entries: shoalapi.MaxBuildFiles}
@@ -265,7 +265,7 @@ func packedMode(mode fs.FileMode) fs.FileMode {
 	return mode.Type() | 0o755
 }
 
-// describeReadError words err to follow the name of a source.
+// describeReadError returns err as the rest of a sentence that begins with the name of a source.
 func describeReadError(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("cannot be read: %w: if a container has written it, run the command with sudo", err)

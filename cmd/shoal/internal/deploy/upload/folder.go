@@ -83,7 +83,7 @@ func (p *planner) readFolder(ctx context.Context, f *Folder) (err error) {
 func (p *planner) askAboutIgnored(ctx context.Context, f *Folder, ignored []string, service string) error {
 	var names []string
 	for _, name := range ignored {
-		names = append(names, compose.SpellPath(path.Join(f.Path, name)))
+		names = append(names, compose.FormatPath(path.Join(f.Path, name)))
 	}
 
 	err := ErrNotAsked
@@ -109,7 +109,8 @@ func (s Stack) offerBinds(before, after string) string {
 	return before + "--mounts bind would use the folder in place" + after
 }
 
-// checkFolder returns an error, worded to follow the folder's name, if a bind cannot show it.
+// checkFolder returns an error if a bind cannot mount the folder. The error continues a sentence that begins with the
+// folder's name.
 func (p *planner) checkFolder(c *Choice, f *Folder) error {
 	switch {
 	case f.err != nil:
@@ -134,7 +135,7 @@ func (p *planner) chooseFolder(ctx context.Context, c *Choice, f *Folder) error 
 		return errNotDeployed
 	}
 
-	// A service that has had the volume is tied to its node already.
+	// A service that already mounts the volume runs on its node anyway.
 	isNewlyTied := !isKnown || deployed.Type == mount.TypeImage
 	if reason := explainSpread(&spec); reason != "" && !b.ReadOnly && isNewlyTied {
 		return fmt.Errorf("is writable, so it lasts on one node, but %s %s: add :ro if nothing writes there, "+

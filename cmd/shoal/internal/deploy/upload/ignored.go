@@ -29,8 +29,8 @@ const (
 	maxCloneNames = 5000
 )
 
-// litter matches what desktops, editors and interpreters leave behind, and no service needs.
-var litter = regexp.MustCompile(`(^|/)(\.DS_Store|Thumbs\.db|desktop\.ini|\.idea|\.vscode|__pycache__|\.\w+_cache)` +
+// junkFile matches what desktops, editors and interpreters leave behind, and no service needs.
+var junkFile = regexp.MustCompile(`(^|/)(\.DS_Store|Thumbs\.db|desktop\.ini|\.idea|\.vscode|__pycache__|\.\w+_cache)` +
 	`(/|$)|(~|\.(sw[op]|pyc|log|bak|orig|tmp))$`)
 
 // Ignored describes the files in a stack's read-only copies that Git ignores.
@@ -90,7 +90,7 @@ func (i *Ignored) compareSource(ctx context.Context, c Choice, isCheckout bool) 
 			has = slices.Clone(had)
 		}
 		has = slices.DeleteFunc(has, func(name string) bool {
-			return litter.MatchString(name) || isAbsent(name) || lasts(name)
+			return junkFile.MatchString(name) || isAbsent(name) || lasts(name)
 		})
 	}
 	i.Names[b.Source] = has[:min(len(has), maxIgnoredNames)]
@@ -105,7 +105,7 @@ func (i *Ignored) compareSource(ctx context.Context, c Choice, isCheckout bool) 
 	for _, name := range had {
 		isRegenerated := slices.ContainsFunc(added, func(other string) bool { return differsInHash(name, other) })
 		if isAbsent(name) && !isRegenerated && !slices.Contains(noted, prefix+name) {
-			i.Missing = append(i.Missing, compose.SpellPath(path.Join(b.Source, name)))
+			i.Missing = append(i.Missing, compose.FormatPath(path.Join(b.Source, name)))
 		}
 	}
 }
@@ -161,7 +161,8 @@ func (i *Ignored) noteInClone(ctx context.Context, dir string, names []string) (
 	return note.noted, prefix
 }
 
-// SaveInClones notes that the clones have deployed their files. A failure costs only a question once a file is deleted.
+// SaveInClones notes that the clones have deployed their files. Write errors are ignored: at worst, the next deploy
+// asks about a file that was deleted on purpose.
 func (i *Ignored) SaveInClones() {
 	for file, note := range i.clones {
 		if all := slices.Concat(note.noted, note.added); len(note.added) > 0 {

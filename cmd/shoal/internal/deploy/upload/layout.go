@@ -28,7 +28,7 @@ type Folder struct {
 
 	// hasDeployedCopy means that a service mounts a copy of it so far.
 	hasDeployedCopy bool
-	// hasWrites means that it is read-only now, and lasts only for what containers have written.
+	// hasWrites means that it is read-only now, and keeps its volume only because containers have written to it.
 	hasWrites bool
 
 	// files is nil if the deploy brings nothing from here.
@@ -38,7 +38,7 @@ type Folder struct {
 	err       error // worded to follow its name
 }
 
-func (f *Folder) name() string { return spell(f.Path) }
+func (f *Folder) name() string { return formatPath(f.Path) }
 
 // nameVolumes returns the names that the volume of a path can have. Deployed stacks find their data by them.
 // bare is for a path that begins empty, and spare in case a named volume has the usual name, as `files` does.
@@ -94,7 +94,8 @@ func (s Stack) findFolders(ctx context.Context) []*Folder {
 			f.Subpath, _ = filelist.Below(above, at)
 		}
 
-		// A volume outlasts its writers while it has the only files, or a service that the deploy leaves out writes to it.
+		// A folder that no service writes to any more keeps its volume while the files exist only there, or while a
+		// service outside this deploy writes to it.
 		isAbove := func(dir string) bool { _, isWithin := filelist.Below(dir, at); return isWithin }
 		hasOnlyFiles := (f.kind == missing || f.kind == emptyFolder) && !s.hasDeployedCopy(f.Path, true)
 		if slices.ContainsFunc(written, isAbove) || (f.Volume != "" && (hasOnlyFiles || s.hasLeftoverWriter(f))) {
@@ -118,7 +119,7 @@ func (s Stack) findFolders(ctx context.Context) []*Folder {
 	return folders
 }
 
-// wouldBecomeCopy reports whether a path has lasted so far, and a read-only bind is to show it.
+// wouldBecomeCopy reports whether a path has been a lasting folder so far, and is now mounted read-only.
 func (s Stack) wouldBecomeCopy(f *Folder) bool {
 	shows := func(b compose.Bind) bool { _, isWithin := filelist.Below(s.locate(b.Source), f.at); return isWithin }
 	hasLasted := s.Before.FindFolder(f.Path).Volume != "" || s.findUse(f.Volume) == usedAsFolder

@@ -165,7 +165,7 @@ func (l *listing) chooseAccess(e source.Entry, isTracked bool) access {
 	case !p.hasLocal:
 	case l.comesFromUmask(e, isTracked):
 		if isPrivate(e.Mode) && !isTracked {
-			l.opened = append(l.opened, compose.SpellPath(file))
+			l.opened = append(l.opened, compose.FormatPath(file))
 		}
 	case !isTracked:
 		chosen.mode = e.Mode.Type() | e.Mode.Perm()
@@ -199,7 +199,7 @@ func describePermissions(c *Choice, l *listing) {
 
 	var names, example []string
 	for _, d := range l.dropped {
-		names = append(names, compose.SpellPath(d.file))
+		names = append(names, compose.FormatPath(d.file))
 		if d.file == l.dropped[0].file {
 			example = append(example, fmt.Sprintf("%s: %q", d.key, d.value))
 		}

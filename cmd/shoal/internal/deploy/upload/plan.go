@@ -30,7 +30,7 @@ type Stack struct {
 	Specs map[string]swarm.ServiceSpec
 	// Deployed has the mounts of the services that exist.
 	Deployed map[string][]mount.Mount
-	// Before is what the stack remembers.
+	// Before is what the last deploy has recorded about the project.
 	Before cluster.Project
 	// Volumes lists the swarm's volumes, which outlast their services.
 	Volumes []cluster.VolumeStatus
@@ -85,10 +85,10 @@ func (s Stack) findDeployed(service string, matches func(mount.Mount) bool) moun
 	return mount.Mount{}
 }
 
-// Choice is what becomes of one bind.
+// Choice says which mount replaces one relative bind.
 type Choice struct {
 	Bind compose.Bind
-	// Mount replaces the bind. It has no Source yet if it is to show copied.
+	// Mount replaces the bind. Its Source stays empty until the image with the copy is uploaded.
 	Mount  mount.Mount
 	copied *hashedListing
 	// Folders has the lasting folders that the bind shows: its own, if it is one, and those below it.
@@ -155,7 +155,7 @@ func Plan(ctx context.Context, stack Stack) ([]Choice, []*Folder) {
 	p.assignVolumes(p.folders)
 
 	for _, f := range p.folders {
-		// A database wants its new folder empty, without even the record of a delivery.
+		// A database refuses to initialize a folder that has any file, even Shoal's record of a delivery.
 		isBareTop := cluster.IsBareFolder(p.Name, f.Volume) && f.Subpath == "."
 		if isBareTop && !f.hasFiles() && p.findDelivery("", f).Source == "" {
 			f.files = nil
@@ -193,7 +193,7 @@ func (p *planner) choose(ctx context.Context, c *Choice) (err error) {
 		err = p.checkReplacement(c, deployed)
 	}
 	if err != nil {
-		return fmt.Errorf("%s %w", spell(b.Source), err)
+		return fmt.Errorf("%s %w", formatPath(b.Source), err)
 	}
 	return p.addNestedFolders(ctx, c)
 }
@@ -201,9 +201,9 @@ func (p *planner) choose(ctx context.Context, c *Choice) (err error) {
 var errNotDeployed = errors.New("is not deployed yet, and the console has no folder to take it from: " +
 	"use shoal deploy, or name a volume")
 
-// chooseCopy fills in the choice of a read-only path that does not last.
+// chooseCopy fills in the choice of a read-only path that is in no lasting folder.
 func (p *planner) chooseCopy(ctx context.Context, c *Choice, kind sourceKind) (err error) {
-	b, name := c.Bind, spell(c.Bind.Source)
+	b, name := c.Bind, formatPath(c.Bind.Source)
 	deployed := p.findDeployed(b.Service, func(m mount.Mount) bool { return isPlainCopyOf(m, b.Source) })
 	nested := listBelow(p.folders, p.locate(b.Source))
 	switch {
@@ -237,11 +237,11 @@ func (p *planner) chooseCopy(ctx context.Context, c *Choice, kind sourceKind) (e
 	return p.describeFiles(c, c.copied.listing)
 }
 
-// describeFiles tells what the nodes do not get of a source, and what they should not get.
+// describeFiles reports the files of a source that are not sent, and those that are sent but should not be.
 func (p *planner) describeFiles(c *Choice, l *listing) error {
 	describePermissions(c, l)
 	if special := l.findSpecial(); len(special) > 0 {
-		c.warn("%s is copied without its sockets, pipes and devices: %s", spell(l.Source), listSome(special))
+		c.warn("%s is copied without its sockets, pipes and devices: %s", formatPath(l.Source), listSome(special))
 	}
 
 	for _, file := range p.Withheld {
@@ -257,19 +257,19 @@ func (p *planner) describeFiles(c *Choice, l *listing) error {
 		name, err := filepath.Rel(l.Path, file)
 		name = filepath.ToSlash(name)
 		if err == nil && slices.Contains(l.taken, name) {
-			secrets = append(secrets, compose.SpellPath(path.Join(l.Source, name)))
+			secrets = append(secrets, compose.FormatPath(path.Join(l.Source, name)))
 		}
 	}
 	if slices.Sort(secrets); len(secrets) > 0 {
 		c.warn("the copy of %s lies unencrypted on the nodes, and holds the secret %s: move that out of the folder",
-			spell(l.Source), listSome(slices.Compact(secrets)))
+			formatPath(l.Source), listSome(slices.Compact(secrets)))
 	}
 	return nil
 }
 
 // checkReplacement refuses or warns if the choice takes data from a deployed service.
 func (p *planner) checkReplacement(c *Choice, deployed mount.Mount) error {
-	name := spell(c.Bind.Source)
+	name := formatPath(c.Bind.Source)
 	bringsFiles := c.Mount.Type == mount.TypeImage || (len(c.Folders) > 0 && c.Folders[0].hasFiles())
 	switch {
 	case deployed.Type == mount.TypeBind && p.Before.BindsOn != "": // that bind is this very folder
@@ -339,7 +339,7 @@ func (p *planner) confirmShowing(ctx context.Context, c *Choice, f *Folder, targ
 	}
 
 	finding := fmt.Sprintf("%s would show the data of %s at %s, as it does under Compose",
-		spell(b.Source), f.name(), target)
+		formatPath(b.Source), f.name(), target)
 	if p.Ask != nil {
 		yes, err := p.Ask(ctx, b.Service, fmt.Sprintf("In %s, %s. Continue?", b.Service, finding))
 		if yes || (err != nil && !errors.Is(err, ErrNotAsked)) {
@@ -356,7 +356,7 @@ func CheckBindsKept(stack Stack) error {
 		if m := stack.findMount(b.Service, b.Target); m.Type == mount.TypeVolume && cluster.IsFromFolder(stack.Name, m) {
 			errs = append(errs, b.Position.Errorf("service %s: %s has its data in the volume %s, "+
 				"which a bind would not show: name that volume, or keep the compatibility mode %s",
-				b.Service, spell(b.Source), m.Source, compose.ModeCompose))
+				b.Service, formatPath(b.Source), m.Source, compose.ModeCompose))
 		}
 	}
 	return errors.Join(errs...)

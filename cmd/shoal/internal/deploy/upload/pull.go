@@ -47,7 +47,7 @@ func (s *Sync) Pull(ctx context.Context, paths []string, o PullOptions) (pulled 
 		wanted[i] = slices.DeleteFunc(wanted[i], func(d Difference) bool { return !isPulled(sc, d, o.IsOfSetAside) })
 		for _, d := range wanted[i] {
 			if d.Here != filelist.Absent && d.Here != d.Agreed {
-				overwritten = append(overwritten, d.Spell())
+				overwritten = append(overwritten, d.Format())
 			}
 		}
 	}
@@ -68,7 +68,8 @@ func (s *Sync) Pull(ctx context.Context, paths []string, o PullOptions) (pulled 
 	return pulled, nil
 }
 
-// isPulled reports whether a pull settles a difference. It never deletes a file that the server has never had.
+// isPulled reports whether a pull copies or deletes the file of a difference. It never deletes a file that the server
+// has never had.
 func isPulled(sc scope, d Difference, isOfSetAside bool) bool {
 	switch {
 	case isInGitFolder(d.relative) && !isInGitFolder(sc.relative): // a container may have put a hook there
@@ -88,7 +89,7 @@ func isInGitFolder(name string) bool {
 // IsOpen reports whether a container was writing to the file, as far as the node was asked.
 func (d Difference) IsOpen() bool { return d.isOpen }
 
-// pullScope makes the differences as the server has them, and notes that this clone has seen those versions.
+// pullScope gives the local files the server's content, and records that this clone has seen those versions.
 func (s *Sync) pullScope(ctx context.Context, sc scope, wanted []Difference, isOfSetAside bool) (err error) {
 	// The root is the folder above the mounted path, which may be a file, or missing.
 	top := s.Stack.localPath(sc.Path)
@@ -159,7 +160,7 @@ func (s *Sync) pullScope(ctx context.Context, sc scope, wanted []Difference, isO
 
 		content, err := writeLocal(root, filepath.Join(name, d.relative), header, archive)
 		if err != nil {
-			return fmt.Errorf("%s: %w", d.Spell(), err)
+			return fmt.Errorf("%s: %w", d.Format(), err)
 		}
 		pulled.note(header.Name, d.base, content)
 	}

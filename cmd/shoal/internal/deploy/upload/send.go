@@ -70,7 +70,7 @@ func (s *Sender) Complete(ctx context.Context, choices []Choice) ([]Completed, e
 		all[i], err = s.completeChoice(ctx, c)
 		if err != nil {
 			b := c.Bind
-			return nil, b.Position.Errorf("service %s: copy %s: %w", b.Service, spell(b.Source), err)
+			return nil, b.Position.Errorf("service %s: copy %s: %w", b.Service, formatPath(b.Source), err)
 		}
 	}
 	return all, nil
@@ -191,7 +191,7 @@ func (s *Sender) send(
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 
-	step := s.Stack.Progress.StartQuietly("Sending " + spell(l.Source))
+	step := s.Stack.Progress.StartQuietly("Sending " + formatPath(l.Source))
 	defer step.End("")
 
 	// A layer that replaces most of its base would only keep the old files on the nodes.

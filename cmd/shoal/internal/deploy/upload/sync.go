@@ -107,8 +107,8 @@ func (s Stack) FindSource(typed string) (string, error) {
 	return filepath.ToSlash(relative), err
 }
 
-// CheckLasts returns an error unless a local path is at, above or below a lasting folder.
-func (s *Sync) CheckLasts(typed string) error {
+// CheckInLastingFolder returns an error unless a local path is at, above or below a lasting folder.
+func (s *Sync) CheckInLastingFolder(typed string) error {
 	source, err := s.Stack.FindSource(typed)
 	overlaps := func(f *Folder) bool {
 		_, isWithin := filelist.Below(f.at, s.Stack.locate(source))
@@ -134,7 +134,7 @@ func (s *Sync) findRemote(ctx context.Context, sc *scope) error {
 		return err
 	}
 
-	remotes := s.listHomes(sc.Folder)
+	remotes := s.listPrimaries(sc.Folder)
 
 	var names []string
 	for _, r := range remotes {
@@ -181,15 +181,15 @@ func (s *Sync) HasWrites(ctx context.Context, f *Folder) bool {
 		return d.IsChangedOnServer() || slices.Contains(d.base.Replaced, d.Here)
 	}
 
-	homes := s.listHomes(f)
+	homes := s.listPrimaries(f)
 	return len(homes) == 0 || slices.ContainsFunc(homes, func(r remote) bool {
 		found, err := s.compare(ctx, scope{Folder: f, remote: r, relative: "."}, false)
 		return err != nil || slices.ContainsFunc(found, isWritten)
 	})
 }
 
-// compare returns the differences of a scope, each folder before its content. With isOfSetAside, the server's side is
-// what pushes have replaced.
+// compare returns the differences of a scope, each folder before its content. With isOfSetAside, it compares with the
+// versions that pushes have replaced on the server.
 func (s *Sync) compare(ctx context.Context, sc scope, isOfSetAside bool) ([]Difference, error) {
 	if sc.err != nil {
 		return nil, fmt.Errorf("%s %w", sc.name(), sc.err)
@@ -432,11 +432,11 @@ func (s *Sync) pushScope(ctx context.Context, sc scope, found []Difference) erro
 	return s.Stack.writePulled(sc.Volume, pulled)
 }
 
-// Spell returns the difference's path as the Compose file would have it. A folder ends in a slash.
-func (d Difference) Spell() string {
+// Format returns the difference's path as the Compose file would have it. A folder ends in a slash.
+func (d Difference) Format() string {
 	isFolder := func(c filelist.Content) bool { return c == filelist.Folder || c == filelist.Absent }
 	if isFolder(d.Here) && isFolder(d.Server) {
-		return compose.SpellPath(d.Path) + "/"
+		return compose.FormatPath(d.Path) + "/"
 	}
-	return compose.SpellPath(d.Path)
+	return compose.FormatPath(d.Path)
 }

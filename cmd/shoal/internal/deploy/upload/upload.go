@@ -36,10 +36,10 @@ func IsMountOf(stack string, before cluster.Project, source string, m mount.Moun
 // listSome joins the first few names, and counts the others.
 func listSome(names []string) string { return text.ListSome(names, 3) }
 
-// spell returns a source for a message, in which a bare dot would look like the end of a sentence.
-func spell(source string) string {
+// formatPath returns a source for a message, in which a bare dot would look like the end of a sentence.
+func formatPath(source string) string {
 	if source == "." {
 		return "./"
 	}
-	return compose.SpellPath(source)
+	return compose.FormatPath(source)
 }

@@ -44,12 +44,12 @@ type adapter struct {
 	layers, layersSize int                          // count towards their limits
 	unresolved         bool                         // one of them has failed
 
-	// files is what gets rewritten: the one document that resolve makes, or one for each source in the former reading.
-	// It is empty if a source is malformed.
-	files    []map[string]any
-	resolved map[string]any       // that document before any rewriting
-	order    map[string]listOrder // by service
-	former   bool
+	// files is what gets rewritten: the one document that resolve makes, or one for each source in
+	// [Stack.ReadAsDocker]. It is empty if a source is malformed.
+	files         []map[string]any
+	resolved      map[string]any       // that document before any rewriting
+	order         map[string]listOrder // by service
+	readsAsDocker bool
 
 	entries          entryIndex
 	findings         []finding
@@ -378,7 +378,7 @@ func (a *adapter) findCycle(name string, path []string, visited map[string]bool)
 func (a *adapter) convertHostAccess(name string) {
 	var devices []string
 	for _, d := range a.takeList(name, "devices") {
-		if text := spellDevice(d); text != "" {
+		if text := formatDevice(d); text != "" {
 			devices = append(devices, text)
 			continue
 		}

@@ -165,8 +165,8 @@ func (a *adapter) takeSwap(name string) {
 	}
 }
 
-// spellDevice returns an entry of devices as HOST[:CONTAINER[:PERMISSIONS]], or "" if it is malformed.
-func spellDevice(entry any) string {
+// formatDevice returns an entry of devices as HOST[:CONTAINER[:PERMISSIONS]], or "" if it is malformed.
+func formatDevice(entry any) string {
 	if short, ok := entry.(string); ok {
 		return short
 	}

@@ -188,14 +188,14 @@ func (im *importer) readForAllUses() (map[string]importedValue, error) {
 			return nil, fmt.Errorf("%s and the placeholders get different values for %s from %s, and the swarm "+
 				"stores only one: give %[1]s its own file", uses[0].user, differing, im.name)
 		}
-		dropReferencesToFirstReading(values, placeholders)
+		dropReferencesToPlaceholders(values, placeholders)
 	}
 	return values, nil
 }
 
-// dropReferencesToFirstReading makes some values of a .env that a service reads too plain. Their references mean the
+// dropReferencesToPlaceholders makes some values of a .env that a service reads too plain. Their references mean the
 // file as it was read for placeholders, which the swarm does not store where the service reads something else.
-func dropReferencesToFirstReading(values, placeholders map[string]importedValue) {
+func dropReferencesToPlaceholders(values, placeholders map[string]importedValue) {
 	differs := func(b binding) bool {
 		return b.origin == cluster.DotEnv && values[b.Name].value != placeholders[b.Name].value
 	}

@@ -63,21 +63,21 @@ func (a *adapter) convertFolderVolumes() {
 			entries, _ := s["volumes"].([]any)
 			for i, entry := range entries {
 				if v := parseMount(entry); v.Type == "volume" && volumes[v.Source] != nil {
-					entries[i] = a.spellAsBind(entry, volumes[v.Source])
+					entries[i] = a.convertToBind(entry, volumes[v.Source])
 				}
 			}
 		}
 	}
 }
 
-// spellAsBind returns the bind mount that an entry of `volumes` stands for, given its volume's definition.
-func (a *adapter) spellAsBind(entry any, volume map[string]any) map[string]any {
+// convertToBind returns the bind mount that an entry of `volumes` stands for, given its volume's definition.
+func (a *adapter) convertToBind(entry any, volume map[string]any) map[string]any {
 	v := parseMount(entry)
 	subpath, _ := mappingAt(mappingOf(entry), "volume")["subpath"].(string)
 	isReadOnly := v.ReadOnly || castValue(mappingOf(entry)["read_only"], asBool) == true
 	return map[string]any{
 		"type":      "bind",
-		"source":    SpellPath(filepath.Join(a.findBoundFolder(volume), subpath)),
+		"source":    FormatPath(filepath.Join(a.findBoundFolder(volume), subpath)),
 		"target":    v.Target,
 		"read_only": isReadOnly || a.hasMountOption(volume, "ro"),
 	}

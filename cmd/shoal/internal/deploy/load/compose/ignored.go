@@ -23,7 +23,7 @@ const (
 	noSuchSetting = "a service has no such setting"
 )
 
-// refusedKeys holds the way out for the keys of the Compose specification that docker/cli would call unknown.
+// refusedKeys holds the advice for the keys of the Compose specification that docker/cli would call unknown.
 var refusedKeys = map[string]string{
 	"annotations":      "use labels",
 	"blkio_config":     noSuchSetting,
@@ -113,7 +113,7 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 				(volume.Type != "bind" || a.isCopied(entry))
 			switch {
 			case meansReadOnly(option) && !volume.ReadOnly:
-				a.refuseIdleRestriction(fmt.Sprintf("%s: %s would leave the mount writable: write ro",
+				a.refuseIneffective(fmt.Sprintf("%s: %s would leave the mount writable: write ro",
 					strings.Join(path, "."), option), path...)
 			case !slices.Contains(shortMountOptions, option) && !isMoot:
 				msg := fmt.Sprintf("%s: %s is ignored: the options are ro, nocopy and propagations such as rslave",
@@ -133,7 +133,7 @@ func (a *adapter) checkMountOptions(entry any, path ...string) {
 			case key == "create_host_path":
 				a.warnIgnored(fmt.Sprintf("create %v on every node that may run the service", mount["source"]), at...)
 			case meansReadOnly(key) && !isFalse(a.text(options[key])) && a.text(mount["read_only"]) != "true":
-				a.refuseIdleRestriction(strings.Join(at, ".")+" would leave the mount writable: "+
+				a.refuseIneffective(strings.Join(at, ".")+" would leave the mount writable: "+
 					"write `read_only: true` beside `target`", at...)
 			case !slices.Contains(known, key):
 				a.warnIgnored("a service's mount has no such option", at...)

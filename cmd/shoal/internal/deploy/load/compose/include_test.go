@@ -168,7 +168,7 @@ func TestIncludeAndExtendsFollowTheSpecification(t *testing.T) {
 			for what, other := range map[string]*Stack{
 				"compose-go's":       mustLoad(t, writeFiles(t, nil, string(merged))...),
 				"what is printed":    mustLoad(t, writeFiles(t, nil, printed.String())...),
-				"the former reading": got.Former(),
+				"the former reading": got.ReadAsDocker(),
 			} {
 				if d := cmp.Diff(unspell(t, other), unspell(t, got)); d != "" {
 					t.Errorf("%s, and ours:\n%s", what, d)
@@ -361,7 +361,7 @@ networks: {default: {driver: bridge, ipam: {config: [{subnet: 10.1.0.0/24, aux_a
 			t.Fatalf("got neither a stack nor a finding, but %v", err)
 		}
 		if stack != nil {
-			stack.Former()
+			stack.ReadAsDocker()
 		}
 	})
 }

@@ -220,7 +220,7 @@ func (a *adapter) runLoader(files ...map[string]any) (cfg *types.Config, err err
 	if home, ok := a.Env["HOME"]; ok {
 		details.Environment = map[string]string{"HOME": home}
 	}
-	if a.former {
+	if a.readsAsDocker {
 		details.Environment = a.Env
 	}
 
@@ -257,5 +257,5 @@ func (a *adapter) loadConfig() (*types.Config, error) {
 		return cfg, nil
 	}
 
-	return cfg, a.mergeListsFormerly(cfg)
+	return cfg, a.mergeListsAsDocker(cfg)
 }

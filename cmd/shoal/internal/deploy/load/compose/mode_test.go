@@ -77,7 +77,7 @@ func TestModes(t *testing.T) {
 			want, _ := loadServices(t, ModeSwarm, spelled)
 			got, found := loadServices(t, mode, c.keys)
 			objects := unspellRestart(t, want)
-			d := cmp.Diff(objects, unspellRestart(t, got)) + cmp.Diff(objects, unspellRestart(t, got.Former()))
+			d := cmp.Diff(objects, unspellRestart(t, got)) + cmp.Diff(objects, unspellRestart(t, got.ReadAsDocker()))
 			if d != "" {
 				t.Errorf("%s in the mode %s:\n%s", c.keys, mode, d)
 			}

@@ -64,7 +64,7 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 			return v
 		}
 
-		path = SpellPath(filepath.Join(dir, a.text(path)))
+		path = FormatPath(filepath.Join(dir, a.text(path)))
 		if long == nil {
 			return path
 		}
@@ -107,7 +107,7 @@ func (a *adapter) rebasePaths(doc map[string]any, dir string) {
 				return v
 			}
 
-			return SpellPath(filepath.Join(dir, mount.Source)) + rest
+			return FormatPath(filepath.Join(dir, mount.Source)) + rest
 		})
 	}
 }
@@ -140,8 +140,8 @@ func replaceEach(m map[string]any, key string, replace func(any) any) {
 	}
 }
 
-// SpellPath returns a clean path as a file writes it, such as ./data, which is not taken for the name of a volume.
-func SpellPath(path string) string {
+// FormatPath returns a clean path as a file writes it, such as ./data, which is not taken for the name of a volume.
+func FormatPath(path string) string {
 	path = filepath.ToSlash(path)
 	if filepath.IsAbs(path) || path == "." || path == ".." || strings.HasPrefix(path, "../") {
 		return path
@@ -153,7 +153,7 @@ func SpellPath(path string) string {
 func defaultContexts(doc map[string]any, dir string) {
 	for name := range mappingAt(doc, "services") {
 		if build := mappingAt(doc, "services", name, "build"); build != nil && build["context"] == nil {
-			build["context"] = SpellPath(dir)
+			build["context"] = FormatPath(dir)
 		}
 	}
 }

@@ -104,15 +104,15 @@ func (a *adapter) parsePermission(name string, entry map[string]any) (p Permissi
 	return p, ""
 }
 
-// spellPermissions returns the entries of all files as the value of one [PermissionsKey].
-func (a *adapter) spellPermissions() map[string]any {
+// formatPermissions returns the entries of all files as the value of one [PermissionsKey].
+func (a *adapter) formatPermissions() map[string]any {
 	section := map[string]any{}
 	for _, p := range a.permissions {
 		if p.Mode != nil {
-			setEntry(section, SpellPath(p.Path), "mode", fmt.Sprintf("%04o", uint32(*p.Mode)))
+			setEntry(section, FormatPath(p.Path), "mode", fmt.Sprintf("%04o", uint32(*p.Mode)))
 		}
 		if p.Owner != nil {
-			setEntry(section, SpellPath(p.Path), "owner", fmt.Sprintf("%d:%d", p.Owner.UID, p.Owner.GID))
+			setEntry(section, FormatPath(p.Path), "owner", fmt.Sprintf("%d:%d", p.Owner.UID, p.Owner.GID))
 		}
 	}
 	return section

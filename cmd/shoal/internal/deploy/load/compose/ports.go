@@ -105,7 +105,7 @@ func (a *adapter) convertPorts(name string) {
 
 	for _, g := range groupByAddresses(addresses, common) {
 		if g.First == 0 {
-			a.refuseIdleRestriction(fmt.Sprintf("services.%s.ports: a port without a published number would be "+
+			a.refuseIneffective(fmt.Sprintf("services.%s.ports: a port without a published number would be "+
 				"published on %s, not only on %s: give it a number",
 				name, cmp.Or(common, "every address"), g.addresses), "services", name, "ports")
 			continue

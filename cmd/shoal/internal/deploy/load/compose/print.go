@@ -73,7 +73,7 @@ var tabBlock = regexp.MustCompile(`([-:] \|)([-+]?\n +\t)`)
 func (a *adapter) restoreExtras(cfg *types.Config) {
 	if len(a.permissions) > 0 {
 		delete(cfg.Extras, PermissionsKey) // that of the last file
-		cfg.Extras = withEntry(cfg.Extras, PermissionsKey, a.spellPermissions())
+		cfg.Extras = withEntry(cfg.Extras, PermissionsKey, a.formatPermissions())
 	}
 
 	for i := range cfg.Services {

@@ -30,11 +30,11 @@ func PrintProject(name string, opts Options, asJSON bool, out, warnings io.Write
 	for _, s := range cfg.Services {
 		if service := mappingAt(doc, "services", s.Name); service != nil {
 			inlineEnvironment(service, s.Environment)
-			spellModesAsNumbers(service)
+			convertModesToNumbers(service)
 		}
 	}
 	if len(a.permissions) > 0 {
-		doc[PermissionsKey] = a.spellPermissions()
+		doc[PermissionsKey] = a.formatPermissions()
 	}
 
 	separateJobs(doc)
@@ -72,8 +72,8 @@ func inlineEnvironment(service map[string]any, variables types.MappingWithEquals
 	}
 }
 
-// spellModesAsNumbers turns the modes of a service's tmpfs mounts back into numbers, which Compose requires.
-func spellModesAsNumbers(service map[string]any) {
+// convertModesToNumbers turns the modes of a service's tmpfs mounts back into numbers, which Compose requires.
+func convertModesToNumbers(service map[string]any) {
 	for _, mount := range mappings(service["volumes"]) {
 		if text, _ := mappingAt(mount, "tmpfs")["mode"].(string); octalNumber.MatchString(text) {
 			mode, _ := strconv.ParseInt(text, 0, 64)

@@ -53,8 +53,8 @@ func (a *adapter) prepare(file *sourceFile) {
 	a.notePWDSources(file)
 	switch {
 	case a.SkipInterpolation:
-	case a.former:
-		a.substituteAll(*file, file.dict, a.substituteFormerly)
+	case a.readsAsDocker:
+		a.substituteAll(*file, file.dict, a.substituteAsDocker)
 	default:
 		a.substituteAll(*file, file.dict, a.substitute)
 	}

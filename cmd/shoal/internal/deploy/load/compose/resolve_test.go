@@ -210,7 +210,7 @@ func TestLaterFileReplacesWhatItCollidesWith(t *testing.T) {
 	} {
 		stack := mustLoad(t, writeFiles(t, map[string]string{"p": "x"},
 			"services: {a: {image: x, "+c[0]+objects, "services: {a: {"+c[1]+"}}")...)
-		if got, want := toJSON(t, stack), toJSON(t, stack.Former()); string(got) != string(want) {
+		if got, want := toJSON(t, stack), toJSON(t, stack.ReadAsDocker()); string(got) != string(want) {
 			t.Errorf("%s, then %s:\ngot  %s\nwant %s", c[0], c[1], got, want)
 		}
 	}

@@ -23,8 +23,8 @@ import (
 // This file refuses what a user has written to restrict something, if it would have no effect.
 // See docs/internals/design/compose-files.md.
 
-// refuseIdleRestriction records an error about the restriction at path, or a warning if the options allow it.
-func (a *adapter) refuseIdleRestriction(problem string, path ...string) {
+// refuseIneffective records an error about the restriction at path, or a warning if the options allow it.
+func (a *adapter) refuseIneffective(problem string, path ...string) {
 	a.record(finding{text: problem, fatal: !a.AllowsIdleRestrictions}, a.sources, path...)
 }
 
@@ -32,7 +32,7 @@ func (a *adapter) refuseIdleRestriction(problem string, path ...string) {
 func (a *adapter) checkRestrictions(name string, spec *swarm.ServiceSpec) {
 	onService, onContainers := []string{"services", name, "deploy", "labels"}, []string{"services", name, "labels"}
 	refuseLabel := func(at []string, key, problem string) {
-		a.refuseIdleRestriction("service "+name+": "+problem, append(slices.Clip(at), key)...)
+		a.refuseIneffective("service "+name+": "+problem, append(slices.Clip(at), key)...)
 	}
 
 	for _, r := range cluster.ListIdleRestrictions(spec) {
@@ -68,7 +68,7 @@ func (a *adapter) checkRestrictions(name string, spec *swarm.ServiceSpec) {
 			"since no port is published: for a site of the edge, use the middleware ipallowlist")
 	}
 	if len(findAccessChecks(spec.TaskTemplate.ContainerSpec.Labels)) > 0 {
-		a.refuseIdleRestriction("service "+name+": the edge would serve it without the login or IP allowlist in "+
+		a.refuseIneffective("service "+name+": the edge would serve it without the login or IP allowlist in "+
 			"`labels`: move Traefik's labels to deploy.labels, and "+attachMiddleware, onContainers...)
 		return
 	}
@@ -137,7 +137,7 @@ func (a *adapter) checkBindAddress(name string, port swarm.PortConfig, publishin
 		return
 	}
 
-	a.refuseIdleRestriction(fmt.Sprintf("services.%s.ports: port %d would not be published only on %s: "+
+	a.refuseIneffective(fmt.Sprintf("services.%s.ports: port %d would not be published only on %s: "+
 		"remove the address or the label %s", name, port.TargetPort, joinAddresses(written), label),
 		"services", name, "ports")
 }
@@ -194,7 +194,7 @@ func findAccessChecks(all map[string]string) map[string]*httproute.Middleware {
 // checkNetworkRestrictions refuses a service's restriction among a network's labels, and a misspelled encryption.
 func (a *adapter) checkNetworkRestrictions(name string, network types.NetworkConfig) {
 	for _, r := range cluster.FindIdleRestrictions(network.Labels, cluster.OnNetwork, nil) {
-		a.refuseIdleRestriction("network "+name+": "+r.String(), "networks", name, "labels", r.Key)
+		a.refuseIneffective("network "+name+": "+r.String(), "networks", name, "labels", r.Key)
 	}
 
 	const encrypted = "encrypted"
@@ -204,7 +204,7 @@ func (a *adapter) checkNetworkRestrictions(name string, network types.NetworkCon
 	for key, value := range network.DriverOpts {
 		if text.IsNear(strings.ToLower(key), encrypted) && !isFalse(value) {
 			problem := fmt.Sprintf("network %s: option %q would encrypt nothing: write %s", name, key, encrypted)
-			a.refuseIdleRestriction(problem, "networks", name, "driver_opts", key)
+			a.refuseIneffective(problem, "networks", name, "driver_opts", key)
 		}
 	}
 }
@@ -215,7 +215,7 @@ func (s *Stack) checkBridgeOptions(name string) {
 	a, network := s.adapter, s.config.Networks[name]
 	valueOf := func(option string) string { return a.networkOptions[[2]string{name, bridgeOptionPrefix + option}] }
 	refuse := func(option, solution string) {
-		a.refuseIdleRestriction(fmt.Sprintf("networks.%s: option %s would close nothing, since the network is an "+
+		a.refuseIneffective(fmt.Sprintf("networks.%s: option %s would close nothing, since the network is an "+
 			"overlay: remove it, and %s", name, option, solution),
 			"networks", name, "driver_opts", bridgeOptionPrefix+option)
 	}

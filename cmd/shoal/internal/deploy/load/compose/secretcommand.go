@@ -82,7 +82,7 @@ func (a *adapter) hasCommand(secret string) bool {
 }
 
 // takeSecretContent is [adapter.takeContent] for a secret, which may have a command. Its output is yet unknown, so a
-// stand-in lets the rest of the secret be checked.
+// placeholder lets the rest of the secret be checked.
 func (a *adapter) takeSecretContent(name string, secret *types.SecretConfig) (data []byte, ok bool) {
 	switch {
 	case a.withholds(name):

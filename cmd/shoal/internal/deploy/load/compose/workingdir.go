@@ -70,7 +70,7 @@ func (a *adapter) convertPWDSources() {
 				if err != nil {
 					a.refuse(fmt.Sprintf("services.%s.volumes: %v", name, err), name, "volumes", strconv.Itoa(i))
 				} else if isInProject {
-					entries[i] = replaceSource(entry, SpellPath(b.Source))
+					entries[i] = replaceSource(entry, FormatPath(b.Source))
 				}
 			}
 		}

@@ -1,6 +1,6 @@
 // Package git reads Git repositories over HTTPS and SSH, for the child that the leader runs for `stack follow`.
 //
-// [Confine] first shuts the process into its folder. [Client.Look] then tells where refs point, and [Client.Fetch]
+// [Confine] first shuts the process into its folder. [Client.PollHeads] then tells where refs point, and [Client.Fetch]
 // writes the files of one commit. The wire and pack formats are go-git's. The connections are this package's
 // (https.go, ssh.go), so that each has a deadline, a bound and a check of its address.
 //
@@ -35,7 +35,7 @@ import (
 )
 
 const (
-	lookTimeout  = 20 * time.Second
+	pollTimeout  = 20 * time.Second
 	fetchTimeout = 10 * time.Minute
 	// looksPerServer stays below the ten unfinished logins that sshd allows by default.
 	looksPerServer = 8
@@ -104,15 +104,15 @@ func (c *Client) open(ctx context.Context, remote shoalapi.GitRemote, refs []str
 }
 
 var (
-	// forgePage matches the paths of GitHub's, GitLab's and Gitea's pages for a branch or file.
-	forgePage = regexp.MustCompile(`^(/[^/]+/.+?)/(?:-/)?(?:tree|blob|src/branch)/([^/]+)`)
+	// gitHostPage matches the paths of GitHub's, GitLab's and Gitea's pages for a branch or file.
+	gitHostPage = regexp.MustCompile(`^(/[^/]+/.+?)/(?:-/)?(?:tree|blob|src/branch)/([^/]+)`)
 	// portAsFolder matches the path of USER@HOST:PORT/PATH.
 	portAsFolder = regexp.MustCompile(`^[0-9]{2,5}/`)
 )
 
 // suggestURL returns a further sentence for the error of a URL that looks like a common mistake, or "".
 func suggestURL(u cluster.GitURL) string {
-	if m := forgePage.FindStringSubmatch(u.Path); m != nil && !u.IsSSH {
+	if m := gitHostPage.FindStringSubmatch(u.Path); m != nil && !u.IsSSH {
 		return fmt.Sprintf(". If the URL is a browser's, end it with %s#%s", m[1], m[2])
 	}
 	if u.IsSSH && portAsFolder.MatchString(u.Path) {
@@ -121,9 +121,9 @@ func suggestURL(u cluster.GitURL) string {
 	return ""
 }
 
-// Look reports where the ref of each remote points, as the answers come. Remotes that differ only in their ref share a
-// request. report is called concurrently.
-func (c *Client) Look(ctx context.Context, remotes []shoalapi.GitRemote, report func(shoalapi.GitHead)) {
+// PollHeads reports where the ref of each remote points, as the answers come. Remotes that differ only in their ref
+// share a request. report is called concurrently.
+func (c *Client) PollHeads(ctx context.Context, remotes []shoalapi.GitRemote, report func(shoalapi.GitHead)) {
 	groups := map[shoalapi.GitRemote][]int{}
 	for i, remote := range remotes {
 		remote.Ref, remote.Branches = "", ""
@@ -151,7 +151,7 @@ func (c *Client) Look(ctx context.Context, remotes []shoalapi.GitRemote, report 
 			slot <- struct{}{}
 			defer func() { <-slot }()
 
-			ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+			ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 			defer cancel()
 
 			s, err := c.open(ctx, repository, refs)

@@ -83,7 +83,7 @@ func (f *fixture) serveSSH(hostKeys ...ssh.Signer) shoalapi.GitRemote {
 
 func (f *fixture) look(remotes ...shoalapi.GitRemote) []shoalapi.GitHead {
 	heads := make([]shoalapi.GitHead, len(remotes))
-	f.client.Look(f.t.Context(), remotes, func(h shoalapi.GitHead) { heads[h.Remote] = h })
+	f.client.PollHeads(f.t.Context(), remotes, func(h shoalapi.GitHead) { heads[h.Remote] = h })
 	return heads
 }
 
@@ -303,7 +303,7 @@ func TestASilentServerHoldsUpNoOther(t *testing.T) {
 	defer cancel()
 
 	var heads sync.Map
-	f.client.Look(ctx, []shoalapi.GitRemote{silent, f.serveSSH()}, func(h shoalapi.GitHead) {
+	f.client.PollHeads(ctx, []shoalapi.GitRemote{silent, f.serveSSH()}, func(h shoalapi.GitHead) {
 		heads.Store(h.Commit, h.Error)
 		cancel()
 	})

@@ -14,8 +14,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
-// DescribeHandChange returns a line such as "web: 3 replicas (anna, 5 minutes ago)".
-func DescribeHandChange(stack string, c shoalapi.HandChange, now time.Time) string {
+// DescribeManualChange returns a line such as "web: 3 replicas (anna, 5 minutes ago)".
+func DescribeManualChange(stack string, c shoalapi.HandChange, now time.Time) string {
 	what := c.Setting
 	switch {
 	case c.Kind == shoalapi.DriftStopped, c.Kind == shoalapi.DriftAdded, c.Kind == shoalapi.DriftRemoved:
@@ -35,18 +35,18 @@ func DescribeHandChange(stack string, c shoalapi.HandChange, now time.Time) stri
 	return daemon.Printable(line)
 }
 
-// ListHandChanges prints changes by hand below a heading, if there are any.
-func ListHandChanges(w io.Writer, heading, stack string, changes []shoalapi.HandChange) {
+// ListManualChanges prints manual changes below a heading, if there are any.
+func ListManualChanges(w io.Writer, heading, stack string, changes []shoalapi.HandChange) {
 	if len(changes) > 0 {
 		fmt.Fprintln(w, heading)
 	}
 	for _, c := range changes {
-		fmt.Fprintln(w, progress.Wrap("  "+DescribeHandChange(stack, c, time.Now()), "    "))
+		fmt.Fprintln(w, progress.Wrap("  "+DescribeManualChange(stack, c, time.Now()), "    "))
 	}
 }
 
-// PrintHandChanges prints what a submission does with the changes by hand. It repeats nothing that a plan has shown.
-func (p *Printer) PrintHandChanges(stack string, changes []shoalapi.HandChange) {
+// PrintManualChanges prints what a submission does with the manual changes. It repeats nothing that a plan has shown.
+func (p *Printer) PrintManualChanges(stack string, changes []shoalapi.HandChange) {
 	var kept, undone []shoalapi.HandChange
 	for _, c := range changes {
 		key := fmt.Sprint(c.Service, c.Kind, c.Setting, c.Names, c.Replicas, c.Image, c.IsKept)
@@ -59,6 +59,6 @@ func (p *Printer) PrintHandChanges(stack string, changes []shoalapi.HandChange) 
 		}
 	}
 
-	ListHandChanges(p.PlanOut(), "Changes by hand that stay:", stack, kept)
-	ListHandChanges(p.PlanOut(), "Changes by hand that are undone:", stack, undone)
+	ListManualChanges(p.PlanOut(), "Changes by hand that stay:", stack, kept)
+	ListManualChanges(p.PlanOut(), "Changes by hand that are undone:", stack, undone)
 }

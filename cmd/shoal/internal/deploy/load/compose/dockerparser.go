@@ -9,18 +9,18 @@ import (
 	"github.com/docker/cli/cli/compose/types"
 )
 
-// This file has the former reading of Compose files: variables and merging as in the Docker CLI. Nothing is
-// deployed from it. It tells which values of an existing stack the specification would correct.
+// This file substitutes variables and merges files as the Docker CLI does, which deviates from the Compose
+// specification. The result is never deployed. It shows which values would change in a stack that Docker deployed.
 
-// Former returns the stack that the former reading makes of the same files, without what that reading refuses.
-func (s *Stack) Former() *Stack {
+// ReadAsDocker returns the stack that the Docker CLI makes of the same files, without the parts that it refuses.
+func (s *Stack) ReadAsDocker() *Stack {
 	a := newAdapter(s.adapter.Options, s.adapter.dir)
-	a.former = true
+	a.readsAsDocker = true
 	a.Edge = nil
 	a.dotEnv = s.adapter.dotEnv
 	a.given, a.referenced = s.adapter.given, s.adapter.referenced
 	for _, file := range a.given {
-		// That reading has no include or extends. They are resolved as in the other, so that they make no difference.
+		// Docker has no include or extends. They are resolved as usual, so that they cause no difference.
 		file.dict = cloneValue(file.written)
 		a.files = append(a.files, tidy(a.expandFile(file, nil), "").(map[string]any))
 	}
@@ -29,8 +29,8 @@ func (s *Stack) Former() *Stack {
 	return cmp.Or(a.buildStack(s.Name), &Stack{})
 }
 
-// substituteFormerly leaves what it refuses to the specification, so that it hides no other value of the file.
-func (a *adapter) substituteFormerly(text string) (string, []finding) {
+// substituteAsDocker leaves what it refuses to the specification, so that it hides no other value of the file.
+func (a *adapter) substituteAsDocker(text string) (string, []finding) {
 	out, err := template.Substitute(text, a.lookup)
 	if err != nil {
 		out, _ = a.substitute(text)
@@ -38,9 +38,9 @@ func (a *adapter) substituteFormerly(text string) (string, []finding) {
 	return out, nil
 }
 
-// mergeListsFormerly redoes the loader's merge of ports, secrets and configs. The loader keeps one entry per published
+// mergeListsAsDocker redoes the loader's merge of ports, secrets and configs. The loader keeps one entry per published
 // port number and per source, and so loses a second protocol, ports without a number and a secret's second target.
-func (a *adapter) mergeListsFormerly(cfg *types.Config) error {
+func (a *adapter) mergeListsAsDocker(cfg *types.Config) error {
 	merged := map[string]types.ServiceConfig{}
 	for _, f := range a.files {
 		one, err := a.runLoader(f)
@@ -76,8 +76,8 @@ func replace[T any, K comparable](base, later []T, key func(T) K) []T {
 	return append(slices.DeleteFunc(base, func(e T) bool { return replaced[key(e)] }), later...)
 }
 
-// listOrder is the order that the former reading gave to two lists of a service. It means nothing, and is kept so that
-// unchanged files change no service.
+// listOrder is the order that the Docker CLI gives to a service's mounts and dependencies. It has no meaning, but
+// another order would make an unchanged file update the service.
 type listOrder struct {
 	mountsSorted bool     // by target
 	dependencies []string // as mentioned; the last mention counts

@@ -27,7 +27,8 @@ func checkUpgrade(ctx context.Context, opts Options) error {
 	return opts.CheckUpgrade(ctx)
 }
 
-// readAhead asks for all that an unchanged deploy reads. Each step still makes its own call, and reports its error.
+// readAhead sends, in parallel, all requests that an unchanged deploy needs. Each step still makes its own call, which
+// gets the cached response and reports its error.
 func readAhead(ctx context.Context, dryRunCLI *dryrun.Cli, stack string) {
 	cli, api := dryRunCLI.Cli, dryRunCLI.Client()
 	get := func(path string) func(context.Context) {
@@ -50,8 +51,8 @@ func readAhead(ctx context.Context, dryRunCLI *dryrun.Cli, stack string) {
 	)
 }
 
-// tryRepeat submits the stack on the condition that it is what is live, which spares such a deploy its plan. Any other
-// outcome changes nothing, and returns nil.
+// tryRepeat submits the stack on the condition that it equals the live revision, so that an unchanged deploy needs no
+// dry run. Otherwise it changes nothing, and returns nil.
 func (p Project) tryRepeat(ctx context.Context, c consent) *shoalapi.Submitted {
 	if !daemon.HasReadAhead(ctx) || hasLargeFiles(p.stack) {
 		return nil

@@ -25,8 +25,8 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// Survey is a deployed stack at one moment.
-type Survey struct {
+// Status is a deployed stack at one moment.
+type Status struct {
 	shoalapi.Stack
 	// IsStale means that the swarm has no leader, so tasks may have ended without a record of it.
 	IsStale bool
@@ -36,9 +36,9 @@ type Survey struct {
 	tasks    map[string][]swarm.Task  // by service ID
 }
 
-// TakeSurvey reads the state of a stack.
-func TakeSurvey(ctx context.Context, cli command.Cli, name string) (_ *Survey, err error) {
-	s := &Survey{name: name}
+// ReadStatus reads the state of a stack.
+func ReadStatus(ctx context.Context, cli command.Cli, name string) (_ *Status, err error) {
+	s := &Status{name: name}
 	s.Stack, err = Inspect(ctx, cli, name)
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func TakeSurvey(ctx context.Context, cli command.Cli, name string) (_ *Survey, e
 }
 
 // Print writes what is wrong, the latest revision, and then each service with its addresses and its findings.
-func (s *Survey) Print(ctx context.Context, cli command.Cli) {
+func (s *Status) Print(ctx context.Context, cli command.Cli) {
 	fmt.Fprintf(cli.Out(), "%s%s\n\n%s", s.describeProblems(), s.describeRevision(), s.describeMaintenance())
 
 	width, stateWidth := len("SERVICE"), len("starting")
@@ -88,10 +88,10 @@ func (s *Survey) Print(ctx context.Context, cli command.Cli) {
 		fmt.Fprint(cli.Out(), tasklog.ReadCause(ctx, cli.Client(), service.Findings))
 	}
 
-	output.ListHandChanges(cli.Out(), "\nChanges by hand that the next deploy undoes:", s.name, s.ChangesByHand)
+	output.ListManualChanges(cli.Out(), "\nChanges by hand that the next deploy undoes:", s.name, s.ChangesByHand)
 }
 
-func (s *Survey) describeRevision() string {
+func (s *Status) describeRevision() string {
 	latest := deployed.Latest(s.Stack)
 	if latest.Number == 0 {
 		return "Stack " + s.name + " has no revision"
@@ -132,7 +132,7 @@ func (s *Survey) describeRevision() string {
 }
 
 // describeState returns the word of the verdict on a service.
-func (s *Survey) describeState(service shoalapi.StackService) string {
+func (s *Status) describeState(service shoalapi.StackService) string {
 	if service.Verdict == nil || s.IsStale {
 		return s.describeProgress(service)
 	}
@@ -141,7 +141,7 @@ func (s *Survey) describeState(service shoalapi.StackService) string {
 
 // describeProgress returns how far a service's current spec has come, or a better word for a service that is down or
 // rightly runs nothing. Scripts read these words.
-func (s *Survey) describeProgress(service shoalapi.StackService) string {
+func (s *Status) describeProgress(service shoalapi.StackService) string {
 	switch api := s.services[service.Name]; {
 	case s.IsStale:
 		return "unknown"
@@ -169,7 +169,7 @@ func (s *Survey) describeProgress(service shoalapi.StackService) string {
 }
 
 // IsStopped reports whether a user has stopped the stack: it has a service without replicas, and no task runs.
-func (s *Survey) IsStopped() bool {
+func (s *Status) IsStopped() bool {
 	isStopped := func(service shoalapi.StackService) bool { return s.describeProgress(service) == "stopped" }
 	runs := func(service shoalapi.StackService) bool {
 		counts := s.services[service.Name].ServiceStatus
@@ -179,7 +179,7 @@ func (s *Survey) IsStopped() bool {
 }
 
 // sleepOf returns the state of the stack if the service sleeps with it, and otherwise [shoalapi.Awake].
-func (s *Survey) sleepOf(service shoalapi.StackService) shoalapi.SleepState {
+func (s *Status) sleepOf(service shoalapi.StackService) shoalapi.SleepState {
 	if s.Sleep == nil || !slices.Contains(s.Sleep.Services, service.Name) {
 		return shoalapi.Awake
 	}
@@ -187,7 +187,7 @@ func (s *Survey) sleepOf(service shoalapi.StackService) shoalapi.SleepState {
 }
 
 // AskWhyAwake adds what only the leader knows: why a stack that may sleep is still awake.
-func (s *Survey) AskWhyAwake(ctx context.Context, cli command.Cli) {
+func (s *Status) AskWhyAwake(ctx context.Context, cli command.Cli) {
 	if s.Sleep == nil || s.Sleep.State != shoalapi.Awake || s.IsStale {
 		return
 	}
@@ -197,13 +197,13 @@ func (s *Survey) AskWhyAwake(ctx context.Context, cli command.Cli) {
 }
 
 // IsDone reports whether the tasks of the named service have ended for good, and well.
-func (s *Survey) IsDone(name string) bool {
+func (s *Status) IsDone(name string) bool {
 	return slices.ContainsFunc(s.Services, func(service shoalapi.StackService) bool {
 		return service.Name == name && s.describeProgress(service) == "done"
 	})
 }
 
-func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
+func (s *Status) listNotes(service shoalapi.StackService) (notes []string) {
 	isExplained := slices.ContainsFunc(service.Findings, status.IsCause) && !service.Steps.Held
 	switch v := service.Verdict; {
 	case v != nil && v.Health == shoalapi.HealthOK && service.State == string(status.Starting) && v.Running > 0:
@@ -241,9 +241,9 @@ func (s *Survey) listNotes(service shoalapi.StackService) (notes []string) {
 }
 
 // FindCause says why a service is not up.
-func (s *Survey) FindCause(service shoalapi.StackService) string {
+func (s *Status) FindCause(service shoalapi.StackService) string {
 	if service.Steps.Held {
-		return describeHold(service.Steps)
+		return describeHookWait(service.Steps)
 	}
 
 	if i := slices.IndexFunc(service.Findings, status.IsCause); i >= 0 {
@@ -267,7 +267,7 @@ func (s *Survey) FindCause(service shoalapi.StackService) string {
 
 // Verdict returns an error that says what to do if the latest revision or a service has failed, or if a service that
 // should serve does not.
-func (s *Survey) Verdict(ctx context.Context, cli *dryrun.Cli) error {
+func (s *Status) Verdict(ctx context.Context, cli *dryrun.Cli) error {
 	latest := deployed.Latest(s.Stack)
 	hasFailure := latest.State == cluster.RevisionFailed
 
@@ -287,12 +287,12 @@ func (s *Survey) Verdict(ctx context.Context, cli *dryrun.Cli) error {
 		mayTryOldCode: len(latest.Stayed) > 0 && len(down) > 0,
 	}
 
-	switch way := f.chooseWayOut(); {
-	case hasFailure && (way.purpose == "" || way.isOptional): // a deploy, a rollback or a restore
+	switch advised := f.chooseRecovery(); {
+	case hasFailure && (advised.purpose == "" || advised.isOptional): // a deploy, a rollback or a restore
 		return fmt.Errorf("stack %s has a failure: fix its cause and try again", s.name)
 	case hasFailure:
 		var offers []string
-		for _, choice := range f.listChoices(way) {
+		for _, choice := range f.listChoices(advised) {
 			offers = append(offers, choice.offer(choice.listRefused(ctx, cli, s.Stack)))
 		}
 		return fmt.Errorf("stack %s has a failure.\n%s", s.name, strings.Join(offers, "\n"))
@@ -306,7 +306,7 @@ func (s *Survey) Verdict(ctx context.Context, cli *dryrun.Cli) error {
 }
 
 // OfferProtection returns how to protect the stack, or "" if it is protected.
-func (s *Survey) OfferProtection() string {
+func (s *Status) OfferProtection() string {
 	if s.IsProtected {
 		return ""
 	}

@@ -19,12 +19,12 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// columnGap separates the columns of a board.
+// columnGap separates the columns of a [progressTable].
 const columnGap = "   "
 
-// board shows a rollout: a row for each service on its way, and a lasting line for each step and each service that is
-// done. A nil board shows nothing.
-type board struct {
+// progressTable shows a rollout: a row that is redrawn for each service in progress, and a permanent line for each
+// finished hook and service. A nil table shows nothing.
+type progressTable struct {
 	cli       command.Cli
 	printer   *progress.Printer
 	addresses *addressBook // nil until a service is up
@@ -36,9 +36,9 @@ type board struct {
 	logTails map[string]map[string]logTail
 }
 
-func newBoard(ctx context.Context, cli command.Cli, printer *progress.Printer) *board {
+func newProgressTable(ctx context.Context, cli command.Cli, printer *progress.Printer) *progressTable {
 	printer.CompleteAdvice(ctx)
-	return &board{
+	return &progressTable{
 		printer:  printer,
 		cli:      cli,
 		rows:     map[string]*progress.Step{},
@@ -57,62 +57,62 @@ func titleOf(name string, all []serviceView) string {
 }
 
 // show updates the lines of a service. now is the daemon's time.
-func (b *board) show(ctx context.Context, title string, view serviceView, now time.Time) {
-	name, s, tasks, steps, trial := view.Name, view.api, view.tasks, view.Steps, view.trial
-	if b == nil || b.printed[name] {
+func (p *progressTable) show(ctx context.Context, title string, view serviceView, now time.Time) {
+	name, s, tasks, steps, canaries := view.Name, view.api, view.tasks, view.Steps, view.canaries
+	if p == nil || p.printed[name] {
 		return
 	}
 
 	for _, step := range steps.Steps {
-		if !step.Ended.IsZero() && step.Failure == "" && !b.printed[step.Task] {
-			b.printed[step.Task] = true
-			b.printer.Printf("%spre_start %s: %s", title, step.Command, progress.Seconds(step.Ended.Sub(step.Started)))
+		if !step.Ended.IsZero() && step.Failure == "" && !p.printed[step.Task] {
+			p.printed[step.Task] = true
+			p.printer.Printf("%spre_start %s: %s", title, step.Command, progress.Seconds(step.Ended.Sub(step.Started)))
 		}
 	}
 
-	if key := name + " promoted"; trial.Promotion() != "" && !b.printed[key] {
-		b.printed[key] = true
-		b.printer.Printf("%s", progress.Wrap(title+trial.Promotion(), "    "))
+	if key := name + " promoted"; canaries.Promotion() != "" && !p.printed[key] {
+		p.printed[key] = true
+		p.printer.Printf("%s", progress.Wrap(title+canaries.Promotion(), "    "))
 	}
 
 	if view.isUp() {
-		b.printed[name] = true
-		if row := b.rows[name]; row != nil {
+		p.printed[name] = true
+		if row := p.rows[name]; row != nil {
 			row.End("")
 		}
 
-		if b.addresses == nil || labels.WantEdge(s.Spec.Labels) { // a staged rollout has added its routes only now
-			b.addresses = readAddressBook(ctx, b.cli)
+		if p.addresses == nil || labels.WantEdge(s.Spec.Labels) { // a staged rollout has added its routes only now
+			p.addresses = readAddressBook(ctx, p.cli)
 		}
-		b.printer.Printf("%s", listBeside(title+describeResult(&s, tasks), b.addresses.find(ctx, &s, tasks)))
+		p.printer.Printf("%s", listBeside(title+describeResult(&s, tasks), p.addresses.find(ctx, &s, tasks)))
 		return
 	}
 
-	if b.rows[name] == nil {
-		b.rows[name] = b.printer.StartQuietly(title)
+	if p.rows[name] == nil {
+		p.rows[name] = p.printer.StartQuietly(title)
 	}
 
-	b.rows[name].SetDetails("")
+	p.rows[name].SetDetails("")
 	switch {
 	case view.isPulling:
-		b.rows[name].Status("pulling its image; no service has changed yet")
-	case lastStep(steps).Failure != "": // the explanation of the failure has it
-	case view.WaitsFor != "" && !trial.IsOpen() && (lastStep(steps).Task == "" || !lastStep(steps).Ended.IsZero()):
+		p.rows[name].Status("pulling its image; no service has changed yet")
+	case lastHook(steps).Failure != "": // the explanation of the failure has it
+	case view.WaitsFor != "" && !canaries.IsOpen() && (lastHook(steps).Task == "" || !lastHook(steps).Ended.IsZero()):
 		if view.Verdict != nil && view.Verdict.Problem == status.CannotWake {
-			details, _ := b.describeFindings(ctx, view, now)
-			b.rows[name].SetDetails(details)
+			details, _ := p.describeFindings(ctx, view, now)
+			p.rows[name].SetDetails(details)
 		}
-		b.rows[name].Status("waits for %s", view.WaitsFor)
+		p.rows[name].Status("waits for %s", view.WaitsFor)
 	case steps.Held:
-		b.rows[name].Status("%s", describeHold(steps))
-	case trial.IsOpen():
-		details, _ := b.describeFindings(ctx, view, now)
-		b.rows[name].SetDetails(details)
-		b.rows[name].Status("%s", trial.Status())
+		p.rows[name].Status("%s", describeHookWait(steps))
+	case canaries.IsOpen():
+		details, _ := p.describeFindings(ctx, view, now)
+		p.rows[name].SetDetails(details)
+		p.rows[name].Status("%s", canaries.Status())
 	default:
-		details, hasFindings := b.describeFindings(ctx, view, now)
-		b.rows[name].SetDetails(details)
-		b.rows[name].Status("%s", describeProgress(&s, tasks, hasFindings))
+		details, hasFindings := p.describeFindings(ctx, view, now)
+		p.rows[name].SetDetails(details)
+		p.rows[name].Status("%s", describeProgress(&s, tasks, hasFindings))
 	}
 }
 
@@ -126,46 +126,46 @@ func listBeside(line string, items []string) string {
 	return line + strings.Join(items, "\n"+strings.Repeat(" ", len(line)))
 }
 
-func (b *board) showSilence() {
-	if b == nil {
+func (p *progressTable) showSilence() {
+	if p == nil {
 		return
 	}
-	for _, row := range b.rows {
+	for _, row := range p.rows {
 		row.Status("the manager does not answer; trying again")
 	}
 }
 
 // showCopying shows which images lack a second copy, if any do.
-func (b *board) showCopying(problem string) {
-	if b == nil || problem == "" {
+func (p *progressTable) showCopying(problem string) {
+	if p == nil || problem == "" {
 		return
 	}
-	if b.copying == nil {
-		b.copying = b.printer.StartQuietly("Second copy")
+	if p.copying == nil {
+		p.copying = p.printer.StartQuietly("Second copy")
 	}
-	b.copying.Status("%s", problem)
+	p.copying.Status("%s", problem)
 }
 
 // close removes the rows that are left.
-func (b *board) close() {
-	if b == nil {
+func (p *progressTable) close() {
+	if p == nil {
 		return
 	}
-	for _, row := range b.rows {
+	for _, row := range p.rows {
 		row.End("")
 	}
-	if b.copying != nil {
-		b.copying.End("")
+	if p.copying != nil {
+		p.copying.End("")
 	}
 }
 
-// describeHold returns what a held service waits for, or how its step has failed.
-func describeHold(steps shoalapi.Steps) string {
+// describeHookWait returns which pre_start hook or dependency a service waits for, or how its hook has failed.
+func describeHookWait(steps shoalapi.Steps) string {
 	if len(steps.Steps) == 0 {
 		return "waits for " + cmp.Or(text.List(steps.WaitsFor), "its pre_start hooks")
 	}
 
-	step := lastStep(steps)
+	step := lastHook(steps)
 	where := ""
 	if step.Node != "" {
 		where = " on " + step.Node
@@ -216,8 +216,8 @@ func describeResult(s *swarm.Service, tasks []swarm.Task) string {
 	return count
 }
 
-// describeProgress describes a service on its way, by the task that has changed last among those that do not run.
-// It leaves the reasons out if findings are shown below it.
+// describeProgress describes a service that is not up yet, by the task that has changed last among those that do not
+// run. It leaves the reasons out if findings are shown below it.
 func describeProgress(s *swarm.Service, tasks []swarm.Task, hasFindings bool) string {
 	count, all := countRunning(s, tasks)
 	switch {

@@ -29,18 +29,18 @@ type failure struct {
 	mayTryOldCode bool
 }
 
-// wayOut is the rollback that a failure advises. It is zero if only a fix helps.
-type wayOut struct {
+// recovery is the rollback that a failure advises. It is zero if only a fix helps.
+type recovery struct {
 	purpose string
 	stack   string
 	// restore is set if the data goes back too.
 	restore *shoalapi.StackRestore
-	// isOptional means that a fix may be the better way, which only the user can tell.
+	// isOptional means that a fix may be better than the rollback, which only the user can tell.
 	isOptional bool
 }
 
-// chooseWayOut returns the one rollback that fits what the swarm has found out about the data.
-func (f failure) chooseWayOut() wayOut {
+// chooseRecovery returns the one rollback that fits what the swarm has found out about the data.
+func (f failure) chooseRecovery() recovery {
 	const withData = "To take the code and the data back"
 
 	o, target := f.outcome, f.stack.RollbackTarget
@@ -48,41 +48,45 @@ func (f failure) chooseWayOut() wayOut {
 	hasStayed, hasReachedData := len(o.Stayed) > 0, restore != nil && reason != ""
 	onlyWorkingStay := hasStayed && len(o.Stayed) == len(o.Working)
 
-	way := wayOut{stack: f.name}
+	advised := recovery{stack: f.name}
 	switch {
 	case o.State == cluster.RevisionFailed && o.Restore.IsDone: // a plain rollback would start other code on that data
-		way.purpose, way.restore = "To undo this restore", &shoalapi.StackRestore{Undo: true}
+		advised.purpose, advised.restore = "To undo this restore", &shoalapi.StackRestore{Undo: true}
 	case onlyWorkingStay && len(f.down) == 0: // what works may have upgraded its files, and has got new writes
-		return wayOut{}
+		return recovery{}
 	case onlyWorkingStay && target > 0 && (len(o.Migrated) == 0 || restore == nil):
-		way.purpose = fmt.Sprintf("To return to revision %d anyway", target)
+		advised.purpose = fmt.Sprintf("To return to revision %d anyway", target)
 	case len(o.Working) > 0 && restore != nil && len(o.HostFolders) == 0:
-		way.purpose, way.restore, way.isOptional = withData+", without the writes since the deploy", restore, true
+		advised.purpose = withData + ", without the writes since the deploy"
+		advised.restore, advised.isOptional = restore, true
 	case hasStayed && restore != nil && len(o.HostFolders) == 0:
-		way.purpose, way.restore = withData, restore
+		advised.purpose, advised.restore = withData, restore
 	case !hasStayed && hasReachedData && o.WentBack:
-		way.purpose, way.restore, way.isOptional = reason, restore, len(f.down) == 0
+		advised.purpose, advised.restore, advised.isOptional = reason, restore, len(f.down) == 0
 	case !hasStayed && hasReachedData && len(f.down) > 0:
-		way.purpose, way.restore = withData, restore
+		advised.purpose, advised.restore = withData, restore
 	case target > 0 && f.mayTryOldCode:
-		way.purpose = fmt.Sprintf("To return to revision %d anyway", target)
+		advised.purpose = fmt.Sprintf("To return to revision %d anyway", target)
 	case target > 0 && !o.WentBack && !hasStayed:
-		way.purpose = fmt.Sprintf("To return to revision %d", target)
+		advised.purpose = fmt.Sprintf("To return to revision %d", target)
 	default:
-		return wayOut{}
+		return recovery{}
 	}
-	return way
+	return advised
 }
 
-// listChoices returns the chosen way. If that takes the data back for files that another service may have written, the
-// rollback of the code alone comes first: only the user can tell, and the restore would set sound writes aside.
-func (f failure) listChoices(way wayOut) []wayOut {
-	if len(f.outcome.OtherWriters) == 0 || way.restore == nil || way.restore.Undo || f.stack.RollbackTarget == 0 {
-		return []wayOut{way}
+// listChoices returns the advised rollback. If that takes the data back for files that another service may have
+// written, the rollback of the code alone comes first: only the user can tell, and the restore would set sound writes
+// aside.
+func (f failure) listChoices(advised recovery) []recovery {
+	restoresData := advised.restore != nil && !advised.restore.Undo
+	if len(f.outcome.OtherWriters) == 0 || !restoresData || f.stack.RollbackTarget == 0 {
+		return []recovery{advised}
 	}
 
-	codeAlone := wayOut{purpose: "If the new version has not changed the data, take only the code back", stack: f.name}
-	return []wayOut{codeAlone, way}
+	const purpose = "If the new version has not changed the data, take only the code back"
+	codeAlone := recovery{purpose: purpose, stack: f.name}
+	return []recovery{codeAlone, advised}
 }
 
 // describeReasonForData returns why to take the data back after a failed revision whose services have not stayed.
@@ -150,7 +154,7 @@ func wasLiveSince(stack shoalapi.Stack, revision int) bool {
 }
 
 // offer returns the lines that advise the rollback. Its command allows the losses that protection would refuse.
-func (w wayOut) offer(refused []shoalapi.PlanFinding) string {
+func (w recovery) offer(refused []shoalapi.PlanFinding) string {
 	command := advice.Command{"stack", "rollback"}
 	switch r := w.restore; {
 	case r == nil:
@@ -178,7 +182,7 @@ func (w wayOut) offer(refused []shoalapi.PlanFinding) string {
 
 // listRefused returns the losses of the rollback that the stack's protection refuses unless --allow names them. If it
 // cannot ask the swarm it returns none, and the command's own refusal will name them.
-func (w wayOut) listRefused(ctx context.Context, cli *dryrun.Cli, stack shoalapi.Stack) []shoalapi.PlanFinding {
+func (w recovery) listRefused(ctx context.Context, cli *dryrun.Cli, stack shoalapi.Stack) []shoalapi.PlanFinding {
 	if !stack.IsProtected {
 		return nil
 	}

@@ -15,12 +15,12 @@ import (
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
-// serviceView is what a wait knows of a service. Its Steps are only those of this rollout.
+// serviceView is what a wait knows of a service. Its Steps, the pre_start hooks, are only those of this rollout.
 type serviceView struct {
 	shoalapi.StackService
-	api   swarm.Service // zero until the service exists
-	tasks []swarm.Task  // those with its spec
-	trial canary.Trial
+	api      swarm.Service // zero until the service exists
+	tasks    []swarm.Task  // those with its spec
+	canaries canary.Trial
 	// outageAge is how long ago the durations of Outage were measured.
 	outageAge time.Duration
 
@@ -33,7 +33,7 @@ func (s serviceView) is(state status.State) bool { return s.State == string(stat
 
 // isUp reports whether the rollout is done with the service.
 func (s serviceView) isUp() bool {
-	return s.is(status.Up) && s.WaitsFor == "" && !s.Steps.Held && !s.trial.IsOpen() && !s.isPulling
+	return s.is(status.Up) && s.WaitsFor == "" && !s.Steps.Held && !s.canaries.IsOpen() && !s.isPulling
 }
 
 // isStopped reports whether the service had no replicas before this rollout, and has none now.
@@ -62,8 +62,8 @@ func (s serviceView) hasRunningTaskSince(since time.Time) bool {
 	})
 }
 
-// look waits briefly for a change, and notes the revision's outcome and the stack's services.
-func (r *rollout) look(ctx context.Context) error {
+// refresh waits briefly for a change, and notes the revision's outcome and the stack's services.
+func (r *rollout) refresh(ctx context.Context) error {
 	current, err := r.watch.Next(ctx)
 	if err != nil {
 		return err
@@ -119,10 +119,10 @@ func markUnreached(stack *shoalapi.Stack) {
 	}
 }
 
-// newView adds to a service's state what earlier looks have seen of its steps and canaries.
+// newView adds to a service's state what earlier refreshes have seen of its pre_start hooks and canaries.
 func (r *rollout) newView(s shoalapi.StackService, api swarm.Service, tasks []swarm.Task) serviceView {
 	view := r.findService(s.Name)
-	s.Steps.Held = s.Steps.Held && s.State != string(status.Up) // without replicas, its steps run when it gets some
+	s.Steps.Held = s.Steps.Held && s.State != string(status.Up) // without replicas, its hooks run when it gets some
 	s.Steps.Steps = slices.DeleteFunc(slices.Clone(s.Steps.Steps), func(step shoalapi.Step) bool {
 		r.seenRunning[step.Task] = r.seenRunning[step.Task] || step.Ended.IsZero()
 		return step.SpecVersion <= r.before[s.Name].Version.Index && !r.seenRunning[step.Task]
@@ -131,7 +131,7 @@ func (r *rollout) newView(s shoalapi.StackService, api swarm.Service, tasks []sw
 	view.StackService, view.api, view.tasks = s, api, tasks
 	before := r.before[s.Name]
 	view.lastChange, view.wasStopped = before.UpdatedAt, hasNoReplicas(&before.Spec)
-	view.trial.Observe(s.Canary, &api)
+	view.canaries.Observe(s.Canary, &api)
 	return view
 }
 

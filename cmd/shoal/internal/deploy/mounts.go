@@ -113,21 +113,21 @@ func (p Project) checkSelection(ctx context.Context, chosen []string) error {
 
 // reportBinds prints the warnings about binds, and returns their errors.
 func reportBinds(ctx context.Context, out *output.Printer, opts Options, binds []upload.Choice) error {
-	// Services with one source have the same to be told.
-	isTold := map[string]bool{}
-	isNews := func(service, message string) bool {
+	// Services that mount the same source get the same messages, so each is printed once.
+	isReported := map[string]bool{}
+	isFirstReport := func(service, message string) bool {
 		_, rest, _ := strings.Cut(message, "service "+service+": ")
-		defer func() { isTold[rest] = true }()
-		return !isTold[rest]
+		defer func() { isReported[rest] = true }()
+		return !isReported[rest]
 	}
 
 	var errs []error
 	for _, c := range binds {
-		if c.Err != nil && isNews(c.Bind.Service, c.Err.Error()) {
+		if c.Err != nil && isFirstReport(c.Bind.Service, c.Err.Error()) {
 			errs = append(errs, c.Err)
 		}
 		for _, warning := range c.Warnings {
-			if isNews(c.Bind.Service, warning) {
+			if isFirstReport(c.Bind.Service, warning) {
 				fmt.Fprintln(out.Err(), progress.Wrap(warning, "  "))
 			}
 		}
@@ -191,8 +191,8 @@ func (p Project) describeBinds() upload.Stack {
 // askAboutBind is [upload.Stack.Ask].
 func (p Project) askAboutBind(ctx context.Context, service, question string) (bool, error) {
 	chosen, _ := chooseServices(p.opts, p.stack, p.before) // selectServices reports the error
-	isLeftOut := len(p.opts.Services) > 0 && !slices.Contains(chosen, service)
-	if p.opts.Ask == nil || p.isDryRun || p.opts.onlyListsFiles || isLeftOut {
+	isExcluded := len(p.opts.Services) > 0 && !slices.Contains(chosen, service)
+	if p.opts.Ask == nil || p.isDryRun || p.opts.onlyListsFiles || isExcluded {
 		return false, upload.ErrNotAsked
 	}
 	return p.opts.Ask(ctx, progress.Wrap(question, "  "))
@@ -206,7 +206,7 @@ func (p Project) newSender(ctx context.Context) (*upload.Sender, error) {
 // maxListedConflicts is how many files a refusal names.
 const maxListedConflicts = 8
 
-// checkFolders returns an error if the project's files would undo a container's work.
+// checkFolders returns an error if the project's files would overwrite or delete what a container has written.
 func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error {
 	conflicts, err := sender.Check(ctx, p.files.choices)
 	if err != nil || len(conflicts) == 0 {
@@ -221,12 +221,12 @@ func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error 
 		lines = append(lines, fmt.Sprintf("  and %d more, which 'shoal files status' lists", more))
 	}
 
-	// Many files are best settled by their folders.
+	// With many conflicts, the advised commands name the folders instead of each file.
 	for _, c := range conflicts {
 		if len(conflicts) > maxListedConflicts {
 			c.Path = c.Folder
 		}
-		if typed := p.spellLocalPath(c.Path); !slices.Contains(paths, typed) {
+		if typed := p.formatLocalPath(c.Path); !slices.Contains(paths, typed) {
 			paths = append(paths, typed)
 		}
 	}
@@ -242,13 +242,14 @@ func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error 
 		strings.Join(lines, "\n"), strings.Join(ways, "\n"), "To leave the server's as they are from now on:"+spell("ignore"))
 }
 
-// spellLocalPath returns a path of the project as the user would type it. For a Git deployment that is in his clone.
-func (p Project) spellLocalPath(relative string) string {
+// formatLocalPath returns a path of the project as the user would type it. For a Git deployment, the path stays
+// relative to the project.
+func (p Project) formatLocalPath(relative string) string {
 	if p.opts.hasOwnFolder() {
 		relative = source.ShortPath(filepath.Join(p.stack.Dir(), filepath.FromSlash(relative)))
 	}
 	if strings.HasPrefix(relative, "-") {
-		return compose.SpellPath(relative)
+		return compose.FormatPath(relative)
 	}
 	return relative
 }
