@@ -33,7 +33,7 @@ var (
 	// deployMentions are the daemon's files that may name a deploy without its stack. Their messages answer a deploy,
 	// whose files the client adds, or they only describe the command.
 	deployMentions = []string{
-		"cluster/labeltable.go", "cluster/labeltableservices.go", "control/reading.go", "control/serviceupdate.go",
+		"cluster/labeltable.go", "cluster/labeltableservices.go", "control/compatmode.go", "control/serviceupdate.go",
 	}
 )
 
