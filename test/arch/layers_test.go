@@ -20,9 +20,9 @@ import (
 
 const module = "shoal.dev/shoal"
 
-// wings lists the folders of internal/ from the bottom up. A package may import its own wing and those before it.
+// layers lists the folders of internal/ from the bottom up. A package may import its own layer and those before it.
 // ARCHITECTURE.md describes them.
-var wings = []string{
+var layers = []string{
 	"lib", "cluster", "engine", "network", "link", "agent", "edge", "volume", "monitor", "control", "api", "node",
 }
 
@@ -33,7 +33,7 @@ type limit struct {
 	uses []string
 }
 
-// limits holds the rules that are stricter than the order of the wings. The first matching row applies. A package
+// limits holds the rules that are stricter than the order of the layers. The first matching row applies. A package
 // outside internal/ needs a row.
 var limits = []limit{
 	// Records know nothing of their storage, and the store nothing of Raft.
@@ -380,20 +380,20 @@ func fitsAny(patterns []string, pkg string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return fits(p, pkg) })
 }
 
-// wingOf returns the place of a package's wing in wings, or -1.
-func wingOf(pkg string) int {
-	return slices.IndexFunc(wings, func(wing string) bool { return fits("internal/"+wing+"/...", pkg) })
+// layerOf returns the place of a package's layer in layers, or -1.
+func layerOf(pkg string) int {
+	return slices.IndexFunc(layers, func(layer string) bool { return fits("internal/"+layer+"/...", pkg) })
 }
 
 // checkImport returns an error if a package may not import another of ours.
 func checkImport(pkg, imported string) error {
-	wing := wingOf(pkg)
-	if wing >= 0 && (wingOf(imported) < 0 || wingOf(imported) > wing) {
-		return fmt.Errorf("the wing %s may import only %s", wings[wing], strings.Join(wings[:wing+1], ", "))
+	layer := layerOf(pkg)
+	if layer >= 0 && (layerOf(imported) < 0 || layerOf(imported) > layer) {
+		return fmt.Errorf("the layer %s may import only %s", layers[layer], strings.Join(layers[:layer+1], ", "))
 	}
 
 	row := slices.IndexFunc(limits, func(l limit) bool { return fits(l.pkg, pkg) })
-	if row < 0 && wing < 0 {
+	if row < 0 && layer < 0 {
 		return fmt.Errorf("package %s has no row in limits: say what it may import", pkg)
 	}
 	if row >= 0 && !fits("internal/lib/*", imported) && !fitsAny(limits[row].uses, imported) {
@@ -403,15 +403,15 @@ func checkImport(pkg, imported string) error {
 	return nil
 }
 
-func TestInternalHasOnlyWings(t *testing.T) {
+func TestInternalHasOnlyLayers(t *testing.T) {
 	for _, s := range sources(t) {
-		if fits("internal/...", s.pkg) && wingOf(s.pkg) < 0 {
-			t.Errorf("%s is in none of the wings %s", s.name, strings.Join(wings, ", "))
+		if fits("internal/...", s.pkg) && layerOf(s.pkg) < 0 {
+			t.Errorf("%s is in none of the layers %s", s.name, strings.Join(layers, ", "))
 		}
 	}
 }
 
-// TestImportsPointDown exempts tests, which may use the fakes and suites of any wing.
+// TestImportsPointDown exempts tests, which may use the fakes and suites of any layer.
 func TestImportsPointDown(t *testing.T) {
 	for _, s := range productSources(t) {
 		for _, p := range s.imports(t) {
