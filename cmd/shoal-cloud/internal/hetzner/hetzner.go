@@ -54,6 +54,8 @@ const (
 
 	requestTimeout = time.Minute
 	waitTimeout    = 15 * time.Minute
+	// noticeInterval is the time between two lines of progress during a wait.
+	noticeInterval = 15 * time.Second
 	// maxRetries lets a request outlast the rate limit, which admits one more request each second.
 	maxRetries = 8
 	// pageSize is the most that the API allows.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hetznercloud/hcloud-go/v2/hcloud"
 
@@ -27,12 +28,18 @@ func (p *Provider) act(ctx context.Context, task string, start func() (*hcloud.A
 	return p.awaitActions(ctx, task, action)
 }
 
-// awaitActions waits until the actions have ended, and returns the first failure. It skips nil actions.
+// awaitActions reports the progress of the first action that still runs. It skips nil actions.
 func (p *Provider) awaitActions(ctx context.Context, task string, actions ...*hcloud.Action) error {
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 
-	err := p.api.Action.WaitFor(ctx, actions...)
+	remind := newReminder(ctx)
+	err := p.api.Action.WaitForFunc(ctx, func(update *hcloud.Action) error {
+		if update.Status == hcloud.ActionStatusRunning {
+			remind(fmt.Sprintf("Hetzner to %s (%d %%)", task, update.Progress))
+		}
+		return update.Error()
+	}, actions...)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("waited %s in vain for Hetzner to %s", waitTimeout, task)
 	}
@@ -40,5 +47,20 @@ func (p *Provider) awaitActions(ctx context.Context, task string, actions ...*hc
 }
 
 func (p *Provider) await(ctx context.Context, what string, check func() (bool, error)) error {
-	return cloud.Await(ctx, p.maxPause, waitTimeout, what, check)
+	remind := newReminder(ctx)
+	return cloud.Await(ctx, p.maxPause, waitTimeout, what, func() (bool, error) {
+		remind(what)
+		return check()
+	})
+}
+
+// newReminder returns a function that tells the user what is awaited, at most once in each noticeInterval.
+func newReminder(ctx context.Context) func(what string) {
+	last := time.Now()
+	return func(what string) {
+		if time.Since(last) >= noticeInterval {
+			cloud.Notify(ctx, "Still waiting for %s.", what)
+			last = time.Now()
+		}
+	}
 }
