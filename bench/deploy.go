@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
@@ -37,15 +38,12 @@ const (
 
 // pushLargeImage pushes the hello image with 100 MB of incompressible layers, which the seed determines.
 func pushLargeImage(ctx context.Context, image string, seed int64) error {
-	transport := lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport
-	options := []remote.Option{remote.WithContext(ctx), remote.WithTransport(transport)}
-	from, errFrom := name.ParseReference(lab.Registry+"/"+helloImage, name.Insecure)
-	to, errTo := name.ParseReference(image, name.Insecure)
-	if err := errors.Join(errFrom, errTo); err != nil {
+	from, err := name.ParseReference(lab.Registry+"/"+helloImage, name.Insecure)
+	if err != nil {
 		return err
 	}
 
-	img, err := remote.Image(from, options...)
+	img, err := remote.Image(from, registryOptions(ctx)...)
 	if err != nil {
 		return err
 	}
@@ -68,7 +66,21 @@ func pushLargeImage(ctx context.Context, image string, seed int64) error {
 		}
 	}
 
-	return remote.Write(to, img, options...)
+	return pushImage(ctx, image, img)
+}
+
+// pushImage pushes an image to the lab's registry.
+func pushImage(ctx context.Context, reference string, img v1.Image) error {
+	to, err := name.ParseReference(reference, name.Insecure)
+	if err != nil {
+		return err
+	}
+	return remote.Write(to, img, registryOptions(ctx)...)
+}
+
+func registryOptions(ctx context.Context) []remote.Option {
+	transport := lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport
+	return []remote.Option{remote.WithContext(ctx), remote.WithTransport(transport)}
 }
 
 // prepareDeploy writes the application's folder and deploys it once, so that every node has the base image.
@@ -166,17 +178,18 @@ func (tb *testbed) appDir() string {
 }
 
 func (tb *testbed) writeAppFile(file, text string) error {
-	if err := os.MkdirAll(tb.appDir(), 0o755); err != nil {
+	path := filepath.Join(tb.appDir(), file)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(tb.appDir(), file), []byte(text), 0o644)
+	return os.WriteFile(path, []byte(text), 0o644)
 }
 
 // deployApp runs what a user of the side types to deploy the application's folder.
 func (tb *testbed) deployApp(ctx context.Context) error {
 	commands := [][]string{{tb.ownClient(), "deploy"}}
 	if tb.needsRegistry {
-		docker := filepath.Join(tb.lab.Root, "bin", "clients", "docker")
+		docker := tb.lab.DockerProgram()
 		commands = [][]string{
 			{docker, "build", "--tag", tb.appImage(), "."},
 			{docker, "push", tb.appImage()},
@@ -195,17 +208,25 @@ func (tb *testbed) deployApp(ctx context.Context) error {
 
 // runInApp runs a client of the first host in the application's folder.
 func (tb *testbed) runInApp(ctx context.Context, args ...string) error {
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
-	cmd.Dir = tb.appDir()
-	cmd.Env = append(os.Environ(),
-		"DOCKER_HOST=unix://"+tb.host(1).Socket,
-		"DOCKER_CONFIG="+filepath.Dir(tb.appDir()),
-		"DOCKER_BUILDKIT=0") // the default of the peer's version
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
+	_, err := tb.outputInApp(exec.CommandContext(ctx, args[0], args[1:]...))
+	return err
+}
+
+// outputInApp is like runInApp, and returns what the client printed.
+func (tb *testbed) outputInApp(cmd *exec.Cmd) (string, error) {
+	config := filepath.Dir(tb.appDir())
+	if err := tb.lab.LinkDockerPlugins(config); err != nil {
+		return "", err
 	}
 
-	return nil
+	cmd.Dir = tb.appDir()
+	cmd.Env = append(os.Environ(), "DOCKER_HOST=unix://"+tb.host(1).Socket, "DOCKER_CONFIG="+config)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", strings.Join(cmd.Args, " "), err, out)
+	}
+
+	return string(out), nil
 }
 
 // listRunning returns the IDs of a service's running tasks.

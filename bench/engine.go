@@ -7,23 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/v1/random"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/client"
-
-	"shoal.dev/shoal/lab"
 )
 
 // idleCommand runs until it is killed and does nothing.
@@ -280,121 +271,4 @@ func readLog(
 	}
 
 	return first, bytes, nil
-}
-
-// The number of containers to list, and the number of listings per run.
-const (
-	psContainers = 1000
-	psListings   = 20
-)
-
-func preparePS(ctx context.Context, tb *testbed, _ *Report) error {
-	c := tb.clients[0]
-	const workers = 8
-	errs := make([]error, workers)
-	var wg sync.WaitGroup
-	for i := range workers {
-		wg.Go(func() {
-			for range psContainers / workers {
-				_, errs[i] = createContainer(ctx, c, idleCommand)
-				if errs[i] != nil {
-					return
-				}
-			}
-		})
-	}
-
-	wg.Wait()
-	return errors.Join(errs...)
-}
-
-// clientGCPercent is the GC percentage that cmd/shoal sets.
-const clientGCPercent = 400
-
-// measurePS measures listing a thousand containers, through the client library with shoal's GC setting and as a
-// complete command.
-func measurePS(ctx context.Context, tb *testbed, r *Report, _ int) error {
-	defer debug.SetGCPercent(debug.SetGCPercent(clientGCPercent))
-
-	var times Figure
-	before, err := tb.daemonCPU()
-	if err != nil {
-		return err
-	}
-
-	for range psListings {
-		begin := time.Now()
-		res, err := tb.clients[0].ContainerList(ctx, client.ContainerListOptions{All: true})
-		if err != nil {
-			return err
-		}
-		if len(res.Items) != psContainers {
-			return fmt.Errorf("the list has %d containers, not %d", len(res.Items), psContainers)
-		}
-
-		times.Values = append(times.Values, ms(time.Since(begin)))
-	}
-
-	after, err := tb.daemonCPU()
-	if err != nil {
-		return err
-	}
-
-	r.record(fmt.Sprintf("ps -a of %d containers", psContainers), "ms", times.median())
-	r.record("CPU of the daemons for that", "ms", ms(after-before)/psListings)
-
-	for _, cli := range []string{"shoal", "clients/docker"} {
-		var whole Figure
-		for range psListings {
-			program := filepath.Join(tb.lab.Root, "bin", cli)
-			cmd := exec.CommandContext(ctx, program, "-H", tb.clients[0].DaemonHost(), "ps", "-a")
-			begin := time.Now()
-			if out, err := cmd.CombinedOutput(); err != nil {
-				return fmt.Errorf("%s ps: %w: %s", cli, err, out)
-			}
-
-			whole.Values = append(whole.Values, ms(time.Since(begin)))
-		}
-
-		r.record("the command of "+cli, "ms", whole.median())
-	}
-
-	return nil
-}
-
-// The image for the pull benchmark. Its layers are incompressible.
-const (
-	bigImageName = lab.Registry + "/bench/big:1"
-	bigLayers    = 6
-	bigLayerSize = 8 << 20
-)
-
-// pushBigImage pushes the image to the lab's registry. It is identical for all sides.
-func pushBigImage(ctx context.Context, _ *testbed, _ *Report) error {
-	img, err := random.Image(bigLayerSize, bigLayers, random.WithSource(rand.NewSource(1)))
-	if err != nil {
-		return err
-	}
-
-	ref, err := name.ParseReference(bigImageName, name.Insecure)
-	if err != nil {
-		return err
-	}
-
-	transport := lab.HTTPClient(lab.RegistryNamespace, time.Minute).Transport
-	return remote.Write(ref, img, remote.WithContext(ctx), remote.WithTransport(transport))
-}
-
-// measurePull measures pulling an image that the host does not have.
-func measurePull(ctx context.Context, tb *testbed, r *Report, _ int) error {
-	c := tb.clients[0]
-	spent, err := tb.measureCost(func() error { return pullImage(ctx, c, bigImageName) })
-	if err != nil {
-		return err
-	}
-
-	r.record(fmt.Sprintf("pull of %d layers of %d MB", bigLayers, bigLayerSize>>20), "s", spent.wall.Seconds())
-	r.recordCPU("pull", spent, 1)
-	_, err = c.ImageRemove(ctx, bigImageName, client.ImageRemoveOptions{})
-	return err
 }

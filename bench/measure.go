@@ -36,6 +36,8 @@ type Side struct {
 	Kind    Kind
 }
 
+func (s Side) isDocker() bool { return filepath.Base(s.Daemon) == "dockerd" }
+
 // Images in the lab's registry.
 const (
 	helloImage = "hello:1"
@@ -60,9 +62,8 @@ func measurements() []measurement {
 		{"probe with mounts", 1, 0, prepareBareProbe(containerWithMounts), measureProbe(containerWithMounts)},
 		{"memory", 1, 0, nil, measureMemory},
 		{"logs", 1, 0, nil, measureLogs},
-		{"ps", 1, 0, preparePS, measurePS},
-		{"pull", 1, 0, pushBigImage, measurePull},
-		{"build", 1, 0, prepareBuild, measureBuild},
+		{"commands", 1, 1, workload(1).prepareCommands, workload(1).measureCommands},
+		{"commands at ten times", 1, 1, workload(10).prepareCommands, workload(10).measureCommands},
 
 		{"idle", 3, 3, nil, measureIdle},
 		{"start 1", 3, 3, nil, measureStart(1, plainContainer)},
@@ -119,11 +120,11 @@ func (m measurement) selectSides(all []Side) []Side {
 	all = slices.DeleteFunc(slices.Clone(all), func(s Side) bool { return s.Kind != Orchestrator })
 	switch m.name {
 	case "traffic", "lists": // Docker's routing mesh needs IPVS, which some kernels lack
-		all = slices.DeleteFunc(all, func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
+		all = slices.DeleteFunc(all, Side.isDocker)
 	case "following", "ssh", "changed file", "import": // neither Docker nor an older Shoal has these
 		return all[:1]
 	case "operations": // Docker has no Compose commands for a swarm
-		all = slices.DeleteFunc(all, func(s Side) bool { return filepath.Base(s.Daemon) == "dockerd" })
+		all = slices.DeleteFunc(all, Side.isDocker)
 	case "listener": // compares two ways into this version
 		return all[:1]
 	case "containers", "phases", "start 1", "start 10", "update", "anywhere":
@@ -136,7 +137,7 @@ func (m measurement) selectSides(all []Side) []Side {
 
 // countRuns returns how often m runs. The shortest measurements are the noisiest, and cheap to repeat.
 func (m measurement) countRuns(requested int) int {
-	if m.name == "start 1" || m.name == "pull" || m.name == "waking" {
+	if m.name == "start 1" || m.name == "waking" {
 		return 3 * requested
 	}
 	if m.name == "following" { // a run takes minutes

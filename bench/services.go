@@ -222,7 +222,7 @@ func prepareServiceLogs(ctx context.Context, tb *testbed, _ *Report) error {
 	return nil
 }
 
-// logIdleTimeout is the silence after which a log counts as complete. Docker 20.10 does not always close the stream.
+// logIdleTimeout is the silence after which a log counts as complete. Docker does not always close the stream.
 const logIdleTimeout = 5 * time.Second
 
 // measureServiceLogs measures reading a service's log through the API, up to the last line received.

@@ -46,6 +46,15 @@ func (l *Lab) DockerProgram() string {
 	return filepath.Join(l.Root, dockerPackages(), "usr", "bin", "docker")
 }
 
+// LinkDockerPlugins lets a client with the given DOCKER_CONFIG find buildx, which Docker and Compose build with.
+func (l *Lab) LinkDockerPlugins(config string) error {
+	plugins := filepath.Join(l.Root, dockerPackages(), "usr", "libexec", "docker", "cli-plugins")
+	if err := os.Symlink(plugins, filepath.Join(config, "cli-plugins")); !errors.Is(err, os.ErrExist) {
+		return err
+	}
+	return nil
+}
+
 // DockerVersion returns the version of [Lab.Dockerd], or an error if it is not unpacked.
 func (l *Lab) DockerVersion(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, l.DockerProgram(), "--version").Output()

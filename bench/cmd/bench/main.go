@@ -33,7 +33,7 @@ func run(ctx context.Context) (err error) {
 		strings.Join(bench.Names(), ", "))
 	runtimes := flag.String("runtimes", "", "measure Shoal once with each of these comma-separated OCI `runtimes`")
 	bases := flag.String("base", "", "also measure the builds of Shoal in these comma-separated `directories`")
-	peer := flag.Bool("peer", true, "also measure Debian's Docker, from bin/docker")
+	peer := flag.Bool("peer", true, "also measure the newest Docker that Debian has, from bin/docker-testing")
 	systemd := flag.Bool("systemd", false, "boot the hosts with Debian 13's systemd, and take the peers from there")
 	results := flag.String("results", filepath.Join("bench", "results"), "`directory` for the JSON report")
 	keep := flag.Bool("keep", false, "leave the last lab up")
@@ -49,6 +49,10 @@ func run(ctx context.Context) (err error) {
 
 	o.Sides, err = shoalSides(splitList(*runtimes), splitList(*bases))
 	if err != nil {
+		return err
+	}
+
+	if err := os.Setenv(lab.DockerEnv, lab.DockerTesting); err != nil {
 		return err
 	}
 
