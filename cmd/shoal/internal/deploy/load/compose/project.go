@@ -162,13 +162,13 @@ func (a *adapter) readProjectName(opts *Options) (name string, err error) {
 			opts.Stdin = bytes.NewReader(text)
 		}
 
-		file, _ := parseFile(path, text) // Load reports a malformed one
-		if file.dict["name"] == nil {
+		written := parseName(text)
+		if written == nil {
 			continue
 		}
 
 		var found []finding
-		name, found = a.substitute(fmt.Sprint(file.dict["name"]))
+		name, found = a.substitute(fmt.Sprint(written))
 		if i := slices.IndexFunc(found, func(f finding) bool { return f.fatal }); i >= 0 {
 			return "", fmt.Errorf("%s: name: %s", path, found[i].text)
 		}

@@ -60,7 +60,8 @@ func parseFile(name string, text []byte) (sourceFile, *finding) {
 	nodes := allNodes(nil, s.root)
 	for _, n := range nodes {
 		plain := n.Kind == yaml.ScalarNode && n.Style == 0 && n.Line <= len(lines)
-		if plain && falseSpace.MatchString(n.Value) && falseSpace.MatchString(lines[n.Line-1]) {
+		isASCII := utf8.RuneCountInString(n.Value) == len(n.Value) // much faster than the expression
+		if plain && !isASCII && falseSpace.MatchString(n.Value) && falseSpace.MatchString(lines[n.Line-1]) {
 			return fail(n.Line, "")
 		}
 	}
@@ -79,6 +80,28 @@ func parseFile(name string, text []byte) (sourceFile, *finding) {
 	}
 
 	return s, nil
+}
+
+// parseName returns the top-level name of a Compose file without decoding the rest. It returns nil if the file has no
+// name or is malformed, which [parseFile] reports later.
+func parseName(text []byte) any {
+	var root yaml.Node
+	if err := yaml.Unmarshal(text, &root); err != nil {
+		return nil
+	}
+
+	var top struct{ Name yaml.Node }
+	if root.IsZero() || splitLargeMapping(resolveNode(&root)) != nil || root.Decode(&top) != nil || top.Name.IsZero() {
+		return nil
+	}
+
+	key := &yaml.Node{Kind: yaml.ScalarNode, Value: "name"}
+	entry := sourceFile{root: &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{key, resolveNode(&top.Name)}}}
+	if err := entry.decode(allNodes(nil, entry.root)); err != nil {
+		return nil
+	}
+
+	return entry.dict["name"]
 }
 
 // reportedLine returns the line number in a parser error, or 0.
@@ -191,6 +214,7 @@ func (s *sourceFile) restoreText(typed, spelled any, path string) any {
 		for i, e := range elements {
 			typed[i] = s.restoreText(typed[i], e, path+"/"+strconv.Itoa(i))
 		}
+	case string: // it is as written
 	default:
 		text, ok := spelled.(string)
 		if plain := fmt.Sprint(typed); ok && !strings.EqualFold(plain, text) && textPath.MatchString(path) {
