@@ -1,10 +1,13 @@
 package child
 
 import (
+	"compress/gzip"
 	"context"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strconv"
 	"strings"
 
 	"github.com/containerd/containerd/v2/client"
@@ -265,8 +268,11 @@ func (e engineExporter) Resolve(
 		string(exptypes.OptKeyDanglingEmptyOnly): "true",
 		string(exptypes.OptKeyDanglingPrefix):    strings.TrimSuffix(ledger.DanglingPrefix, "@"), // BuildKit appends it
 	}
-	for k, v := range attrs {
-		all[k] = v
+	if attrs[string(exptypes.OptKeyLayerCompression)] == "" {
+		// At its default level, gzip takes most of the time of a build that copies a large folder.
+		all[string(exptypes.OptKeyCompressionLevel)] = strconv.Itoa(gzip.BestSpeed)
 	}
+
+	maps.Copy(all, attrs)
 	return e.Exporter.Resolve(ctx, id, all)
 }
