@@ -105,9 +105,6 @@ func (l *Lab) StartDockerWith(ctx context.Context, n int, flags ...string) error
 		"insecure-registries": []string{Registry},
 		"registry-mirrors":    []string{"http://" + Registry},
 	}
-	if os.Getenv(DockerEnv) == DockerTesting {
-		keys["features"] = map[string]bool{"containerd-snapshotter": true}
-	}
 
 	settings, err := json.Marshal(keys)
 	if err != nil {
