@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -23,7 +24,9 @@ const (
 
 var (
 	// followedStack leaves room for "_" and one letter in a service's name.
-	followedStack = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]{0,60}$`)
+	followedStack = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]{0,60}$`)
+	})
 	hostKeyDigest = regexp.MustCompile(`^SHA256:[a-zA-Z0-9+/]{43}$`)
 )
 
@@ -183,7 +186,7 @@ func (s *FollowSpec) Source() string {
 
 // Normalize checks the options for following with a stack, and cleans their paths. Errors are InvalidArgument.
 func (s *FollowSpec) Normalize(stack string) error {
-	if !followedStack.MatchString(stack) {
+	if !followedStack().MatchString(stack) {
 		return invalidArgument("invalid stack name %.70q: use up to 61 of a-z, 0-9, _ and -", stack)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -35,8 +36,10 @@ const (
 var (
 	previewName = regexp.MustCompile(`^[a-z0-9]+(-[a-z0-9]+)*$`)
 	// previewParent admits the stacks whose names are those of their image repositories.
-	previewParent  = regexp.MustCompile(`^[a-z0-9]+([-_][a-z0-9]+)*$`)
-	previewDomain  = regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]*$`)
+	previewParent = regexp.MustCompile(`^[a-z0-9]+([-_][a-z0-9]+)*$`)
+	previewDomain = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]*$`)
+	})
 	previewService = regexp.MustCompile(`^[a-zA-Z0-9][\w.-]*$`)
 	previewLogin   = regexp.MustCompile(`^[^:\s]+:\$2[aby]\$\d\d\$[./A-Za-z0-9]{53}$`)
 )
@@ -101,7 +104,7 @@ func (s *PreviewSpec) Normalize(parent string) error {
 			"with single - or _ between them", parent, maxStackLength-maxPreviewName)
 	case s.Domain == "" && len(s.Scrub) == 0:
 		return invalidArgument("previews need a --domain, such as preview.example.org, and rehearsals a --scrub")
-	case s.Domain != "" && (!previewDomain.MatchString(s.Domain) || len(s.Domain) > 189):
+	case s.Domain != "" && (!previewDomain().MatchString(s.Domain) || len(s.Domain) > 189):
 		return invalidArgument("invalid domain %.70q: give one such as preview.example.org", s.Domain)
 	case s.Max < 1 || s.Max > maxPreviews:
 		return invalidArgument("invalid --max %d: give 1 to %d", s.Max, maxPreviews)

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -14,7 +15,9 @@ import (
 // maxVariableSize is the kernel's limit on NAME=VALUE with its final NUL (MAX_ARG_STRLEN).
 const maxVariableSize = 128 << 10
 
-var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,254}$`)
+var variableName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,254}$`)
+})
 
 // SecretVariable returns the name of the variable, if a secret's target is env:NAME.
 func SecretVariable(r *swarm.SecretReference) (name string, ok bool) {
@@ -36,7 +39,7 @@ func validateSecretVariables(c *swarm.ContainerSpec) error {
 		name, ok := SecretVariable(r)
 		switch {
 		case !ok:
-		case !variableName.MatchString(name):
+		case !variableName().MatchString(name):
 			return invalidArgument("secret '%s': invalid target %q: a variable's name has up to 255 letters, digits "+
 				"and underscores, and does not begin with a digit", r.SecretName, r.File.Name)
 		case SetsVariable(c.Env, name):

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -385,7 +386,9 @@ func (c VariableChange) AffectedNames() []string {
 }
 
 // storedVariableName matches the printable names that an env file can have. With `format: raw`, that includes Db:Name.
-var storedVariableName = regexp.MustCompile(`^[^=\pC\pZ\x{FFFD}]+$`)
+var storedVariableName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[^=\pC\pZ\x{FFFD}]+$`)
+})
 
 func (c VariableChange) validate() error {
 	isPlainPath := c.File == path.Clean(c.File) && !strings.ContainsFunc(c.File, unicode.IsControl)
@@ -405,7 +408,7 @@ func (c VariableChange) validate() error {
 
 	for i, name := range names {
 		switch {
-		case !storedVariableName.MatchString(name) || len(name) > maxVariableName:
+		case !storedVariableName().MatchString(name) || len(name) > maxVariableName:
 			start, _, _ := strings.Cut(name, "=") // the rest would be a value
 			return invalidArgument("invalid variable name %.40q: use only letters, digits and _", start)
 		case i > 0 && name == names[i-1]:

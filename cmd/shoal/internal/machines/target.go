@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/moby/moby/api/types/swarm"
 )
@@ -32,7 +33,9 @@ type target struct {
 var (
 	hostPattern = regexp.MustCompile(`^\w[\w.-]*$`)
 	userPattern = regexp.MustCompile(`^\w[\w.@-]*$`)
-	zonePattern = regexp.MustCompile(`^[\pL\pN][\pL\pN_./-]*$`)
+	zonePattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[\pL\pN][\pL\pN_./-]*$`)
+	})
 )
 
 // parseTarget parses [ssh://][USER@]HOST[:PORT][,KEY=VALUE...].
@@ -113,7 +116,7 @@ func (t *target) setOption(key, value string) error {
 }
 
 func checkZone(zone string) error {
-	if !zonePattern.MatchString(zone) {
+	if !zonePattern().MatchString(zone) {
 		return fmt.Errorf("zone %q is not a name such as eu-west-1a", zone)
 	}
 

@@ -34,7 +34,9 @@ const (
 	maxOldVolumes = 100
 )
 
-var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}$`)
+var volumeName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{1,254}$`)
+})
 
 // twins is the two volumes that Docker and Shoal have, or will have, under one name on this node.
 type twins struct {
@@ -68,7 +70,7 @@ func (n note) hasOwnChanges(side fleet.Side, changed time.Time) bool {
 }
 
 func (h *host) findTwins(shoalRoot, name string) (*twins, error) {
-	if !volumeName.MatchString(name) {
+	if !volumeName().MatchString(name) {
 		return nil, fmt.Errorf("%q is not a valid name of a local volume", name)
 	}
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // A cast converts text to the type that the schema wants.
@@ -35,8 +36,11 @@ func castValue(v any, to cast) any {
 }
 
 // servicePaths returns a pattern for paths below a service, or for the full paths in others.
-func servicePaths(below string, others ...string) *regexp.Regexp {
-	return regexp.MustCompile(`^(` + strings.Join(append(others, `/services/[^/]+/(`+below+`)`), "|") + `)$`)
+// It is compiled at its first use, so that commands without a Compose file do not pay for it.
+func servicePaths(below string, others ...string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(` + strings.Join(append(others, `/services/[^/]+/(`+below+`)`), "|") + `)$`)
+	})
 }
 
 var (
@@ -67,7 +71,7 @@ func tidy(v any, path string) any {
 	case map[string]any:
 		for key, e := range v {
 			v[key] = tidy(e, path+"/"+key)
-			if e == nil && optionalPath.MatchString(path+"/"+key) {
+			if e == nil && optionalPath().MatchString(path+"/"+key) {
 				delete(v, key)
 			}
 		}
@@ -76,20 +80,20 @@ func tidy(v any, path string) any {
 			v[i] = tidy(e, path+"/"+strconv.Itoa(i))
 		}
 
-		if setPath.MatchString(path) {
+		if setPath().MatchString(path) {
 			return dropRepetitions(v)
 		}
 	case int, float64:
-		if quantityPath.MatchString(path) {
+		if quantityPath().MatchString(path) {
 			return fmt.Sprint(v)
 		}
 	case string:
 		switch {
-		case intPath.MatchString(path):
+		case intPath().MatchString(path):
 			return castValue(v, asInt)
-		case floatPath.MatchString(path):
+		case floatPath().MatchString(path):
 			return castValue(v, asFloat)
-		case boolPath.MatchString(path):
+		case boolPath().MatchString(path):
 			return castValue(v, asBool)
 		}
 	}
