@@ -83,12 +83,14 @@ func CheckRestrictingLabels(spec, old *swarm.ServiceSpec) error {
 	return nil
 }
 
-var (
-	// writtenLabel splits a key in lower case into its first word, its name without ports, and the value of a list
-	// entry "NAME: VALUE", which is all key.
-	writtenLabel = regexp.MustCompile(`^[ "']*([a-z]+)[^a-z]([^\d: ]+)[^: ]*:?(.*)$`)
-	notALetter   = regexp.MustCompile(`[^a-z]`)
-)
+// writtenLabel splits a key in lower case into its first word, its name without ports, and the value of a list
+// entry "NAME: VALUE", which is all key.
+var writtenLabel = regexp.MustCompile(`^[ "']*([a-z]+)[^a-z]([^\d: ]+)[^: ]*:?(.*)$`)
+
+// keepLetters returns s without the characters other than a to z.
+func keepLetters(s string) string {
+	return string(slices.DeleteFunc([]byte(s), func(c byte) bool { return c < 'a' || c > 'z' }))
+}
 
 // isOwnPrefix reports whether a word is "shoal" but for a slip, and not another word such as "shop".
 func isOwnPrefix(word string) bool {
@@ -99,7 +101,7 @@ func isOwnPrefix(word string) bool {
 // findMeantLabel returns the row that a name after [labelPrefix] stands for, or the zero value. It searches all labels,
 // so that a slip in a harmless label does not count for a restricting label with a similar name.
 func findMeantLabel(name string) LabelInfo {
-	name = notALetter.ReplaceAllString(name, "")
+	name = keepLetters(name)
 	rows := map[string]LabelInfo{}
 	var longestStart, byLastWord LabelInfo
 	for _, group := range LabelTable() {
@@ -108,14 +110,14 @@ func findMeantLabel(name string) LabelInfo {
 				continue
 			}
 
-			letters := notALetter.ReplaceAllString(strings.TrimPrefix(row.Name, labelPrefix), "")
+			letters := keepLetters(strings.TrimPrefix(row.Name, labelPrefix))
 			rows[letters] = row
 			if strings.HasPrefix(name, letters) && len(row.Name) > len(longestStart.Name) {
 				longestStart = row // as in shoal.egress.allow
 			}
 
 			lastWord := row.Name[strings.LastIndex(row.Name, "."):]
-			if row.Part != 0 && name == notALetter.ReplaceAllString(lastWord, "") {
+			if row.Part != 0 && name == keepLetters(lastWord) {
 				byLastWord = row // as in shoal.sign-in
 			}
 		}

@@ -86,6 +86,9 @@ func adviseOnLabel(key string, place LabelPlace) string {
 		return ""
 	}
 	key = WithoutPorts(key)
+	if strings.HasPrefix(key, labelPrefix) && slices.Contains(listKnownLabels(place), key[len(labelPrefix):]) {
+		return ""
+	}
 
 	var all []string
 	for _, p := range slices.Concat([]LabelPlace{place}, labelPlaces) {
@@ -93,11 +96,7 @@ func adviseOnLabel(key string, place LabelPlace) string {
 	}
 
 	name := text.Nearest(strings.ToLower(key)[len(labelPrefix):], all)
-	isKnown := key == labelPrefix+name
 	if slices.Contains(listKnownLabels(place), name) {
-		if isKnown {
-			return ""
-		}
 		return "the nearest known label is " + labelPrefix + name
 	}
 
@@ -108,7 +107,7 @@ func adviseOnLabel(key string, place LabelPlace) string {
 
 	hasLabel := func(p LabelPlace) bool { return slices.Contains(listKnownLabels(p), name) }
 	right := places[slices.IndexFunc(places, hasLabel)]
-	if isKnown {
+	if key == labelPrefix+name {
 		return "put it on " + string(right)
 	}
 	return fmt.Sprintf("the nearest known label is %s%s, on %s", labelPrefix, name, right)

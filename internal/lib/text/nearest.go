@@ -1,12 +1,19 @@
 package text
 
-import "github.com/agext/levenshtein"
+import (
+	"slices"
+
+	"github.com/agext/levenshtein"
+)
 
 // Nearest returns the first of the candidates that the fewest edits of single characters make of word, or "" if there
 // are none.
 func Nearest(word string, candidates []string) string {
 	const longest = 64 // bounds the work; the rest of a longer word is no typing slip
 	word = word[:min(len(word), longest)]
+	if slices.Contains(candidates, word) {
+		return word
+	}
 
 	best, fewest := "", 0
 	for i, c := range candidates {
