@@ -92,7 +92,7 @@ func (w workload) listCommands() []everydayCommand {
 		quick("compose ps", "s1"),
 		quick("compose logs", "listens"),
 		quick("compose exec -T s1 /hello -check", ""),
-		{line: "compose restart s1", times: 1},
+		{line: "compose restart s1", times: slowCommandTimes},
 		{line: "compose down", times: 1},
 	}
 }
