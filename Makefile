@@ -221,7 +221,7 @@ test-affected: ## the long tests that your changes can affect: SINCE=origin/main
 
 LONG_LAB = SHOAL_REQUIRE_LAB=1 $(FULL_SIZE) CGO_ENABLED=0 $(CRUN) go test -trimpath -count=1 -v -timeout 0
 
-projects: prereqs bin/docker build images bin/software/.made-long clients ## five ordinary projects, beside Compose: RUN=shoal/node picks some
+projects: prereqs bin/docker-testing build images bin/software/.made-long clients ## five ordinary projects, beside Compose: RUN=shoal/node picks some
 	$(LONG_LAB) ./test/e2e/deploy -run 'TestOrdinaryProjects/$(value RUN)'
 
 year-count: prereqs build images ## 300 deploys to one small server, on which nothing may grow
@@ -270,19 +270,19 @@ debian: prereqs build host-programs bin/nfpm images software ## real systems, in
 
 ##@ Measure and record
 
-bench: prereqs bin/docker bin/sshd build host-programs images software docker-client bin/compose5 ## the figures of bench/README.md, on the lab
+bench: prereqs bin/docker-testing bin/sshd build host-programs images software docker-client bin/compose5 ## the figures of bench/README.md, on the lab
 	@$(NEED) rsync:rsync
 	$(CRUN) go run ./bench/cmd/bench
 
-ONLY     ?= phases|probe|memory|pull|idle|start 1|start 100|stack
+ONLY     ?= phases|probe|memory|commands|idle|start 1|start 100|stack
 RUNS     ?= 2
 RUNTIMES ?= crun,runc
 
-cost: prereqs bin/docker bin/sshd build host-programs images software docker-client bin/compose5 ## what containers and tasks cost, beside a build: BASE=DIR
+cost: prereqs bin/docker-testing bin/sshd build host-programs images software docker-client bin/compose5 ## what containers and tasks cost, beside a build: BASE=DIR
 	$(CRUN) go run ./bench/cmd/bench -runs $(RUNS) -runtimes '$(RUNTIMES)' -base '$(BASE)' -only '^($(ONLY))$$'
 
 cost-systemd: ONLY = (probe|start 100)( with mounts)?|boot
-cost-systemd: prereqs bin/systemd-host build host-programs images software docker-client bin/compose5 ## the same with systemd, beside Docker, Podman and crun alone
+cost-systemd: prereqs bin/docker-testing bin/systemd-host build host-programs images software docker-client bin/compose5 ## the same with systemd, beside Docker, Podman and crun alone
 	go run ./bench/cmd/bench -systemd -runs $(RUNS) -base '$(BASE)' -only '^($(ONLY))$$'
 
 picture: prereqs bin/sshd build images ## record the README's picture, and time its commands

@@ -104,8 +104,9 @@ func (s *projectSite) checkSpread() {
 	}
 }
 
-// newComposeLab returns a lab of one host, which runs dockerd instead of Shoal.
+// newComposeLab returns a lab of one host, which runs the newest dockerd instead of Shoal.
 func newComposeLab(t *testing.T) *e2e.TestLab {
+	t.Setenv(lab.DockerEnv, lab.DockerTesting)
 	tl := e2e.NewLab(t, 1)
 	if _, err := tl.DockerVersion(t.Context()); err != nil {
 		need.Missing(t, "%v", err)
@@ -143,7 +144,7 @@ func (s *projectSite) run(timeout time.Duration, args ...string) commandResult {
 		"PATH=" + os.Getenv("PATH"),
 		"HOME=" + filepath.Dir(s.dir),
 		"DOCKER_HOST=unix://" + socket,
-		"DOCKER_BUILDKIT=0", // the default of the lab's dockerd
+		"DOCKER_BUILDKIT=0", // this client has no buildx
 	}
 
 	begin := time.Now()
