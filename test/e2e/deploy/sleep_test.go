@@ -138,8 +138,7 @@ func TestPreviewsSleep(t *testing.T) {
 }
 
 const (
-	// maxMemoryForSleepers is what 49 further stacks may add to Shoal's own memory, in kB. It guards against a
-	// regression: the goal is 15 MB, and bench/README.md has today's figure.
+	// maxMemoryForSleepers is what 49 further stacks may add to Shoal's own memory, in kB.
 	maxMemoryForSleepers = 40_000
 
 	metricsAddr = "127.0.0.1:9323"
