@@ -162,7 +162,14 @@ func (a *adapter) readProjectName(opts *Options) (name string, err error) {
 			opts.Stdin = bytes.NewReader(text)
 		}
 
-		written := parseName(text)
+		// A file that cannot be read may name another stack than its folder does.
+		written, err := parseName(text)
+		if err != nil {
+			if _, malformed := parseFile(path, text); malformed != nil {
+				return "", errors.New(malformed.String())
+			}
+			return "", fmt.Errorf("%s: %w", path, err)
+		}
 		if written == nil {
 			continue
 		}

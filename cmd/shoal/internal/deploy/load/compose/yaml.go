@@ -2,6 +2,7 @@ package compose
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"regexp"
 	"sort"
@@ -82,26 +83,29 @@ func parseFile(name string, text []byte) (sourceFile, *finding) {
 	return s, nil
 }
 
-// parseName returns the top-level name of a Compose file without decoding the rest. It returns nil if the file has no
-// name or is malformed, which [parseFile] reports later.
-func parseName(text []byte) any {
+// parseName returns the top-level name of a Compose file, or nil if it has none. It decodes nothing else.
+func parseName(text []byte) (any, error) {
 	var root yaml.Node
-	if err := yaml.Unmarshal(text, &root); err != nil {
-		return nil
+	if err := yaml.Unmarshal(text, &root); err != nil || root.IsZero() {
+		return nil, err
+	}
+	if err := splitLargeMapping(resolveNode(&root)); err != nil {
+		return nil, err
 	}
 
 	var top struct{ Name yaml.Node }
-	if root.IsZero() || splitLargeMapping(resolveNode(&root)) != nil || root.Decode(&top) != nil || top.Name.IsZero() {
-		return nil
+	if err := root.Decode(&top); err != nil || top.Name.IsZero() {
+		return nil, err
 	}
 
-	key := &yaml.Node{Kind: yaml.ScalarNode, Value: "name"}
-	entry := sourceFile{root: &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{key, resolveNode(&top.Name)}}}
-	if err := entry.decode(allNodes(nil, entry.root)); err != nil {
-		return nil
+	key, value := &yaml.Node{Kind: yaml.ScalarNode, Value: "name"}, resolveNode(&top.Name)
+	if value.Kind != yaml.ScalarNode {
+		return nil, errors.New("name must be a string")
 	}
 
-	return entry.dict["name"]
+	entry := sourceFile{root: &yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{key, value}}}
+	err := entry.decode(allNodes(nil, entry.root))
+	return entry.dict["name"], err
 }
 
 // reportedLine returns the line number in a parser error, or 0.

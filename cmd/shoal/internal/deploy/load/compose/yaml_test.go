@@ -1,25 +1,42 @@
 package compose
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
-func TestParseNameAgreesWithTheWholeFile(t *testing.T) {
-	for text, want := range map[string]any{
+func TestFindProjectReadsTheName(t *testing.T) {
+	for text, want := range map[string]string{
 		"name: shop\nservices: {}":           "shop",
-		"name: '${NAME}'":                    "${NAME}",
-		"name: 007":                          7,
+		"name: '${UNSET:-shop}'":             "shop",
+		"name: 007":                          "7",
 		"name: 2027-01-01":                   "2027-01-01",
 		"x-name: &name shop\nname: *name":    "shop",
 		"x-top: &top {name: shop}\n<<: *top": "shop",
-		"services: {web: {name: shop}}":      nil,
-		"name:":                              nil,
-		"name: [":                            nil,
-		"- name":                             nil,
-		"&top {<<: *top}":                    nil,
-		"":                                   nil,
+		"services: {web: {name: shop}}":      "compose", // this folder
+		"name:":                              "compose",
+		"# nothing":                          "compose",
 	} {
-		file, _ := parseFile("compose.yaml", []byte(text))
-		if got := parseName([]byte(text)); got != want || file.dict["name"] != want {
-			t.Errorf("%q has the name %#v, and %#v in the whole file, want %#v", text, got, file.dict["name"], want)
+		got, err := FindProject(&Options{Files: []string{"-"}, Stdin: strings.NewReader(text)}, "")
+		if got != want || err != nil {
+			t.Errorf("%q names the stack %q, %v, want %q", text, got, err, want)
+		}
+	}
+}
+
+// With the folder's name instead, "compose down" would miss the stack, or remove another one.
+func TestFindProjectRefusesAnUnreadableName(t *testing.T) {
+	for text, want := range map[string]string{
+		"name: shop\nservices: [": ":2: error: ",
+		"name: shop\nname: bank":  `"name" already defined`,
+		"- name":                  "top-level object must be a mapping",
+		"&top {<<: *top}":         "contains itself",
+		"name: [a, b]":            "name must be a string",
+		"name: {a: b}":            "name must be a string",
+	} {
+		got, err := FindProject(&Options{Files: []string{"-"}, Stdin: strings.NewReader(text)}, "")
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q names the stack %q, %v, want an error with %q", text, got, err, want)
 		}
 	}
 }
