@@ -18,17 +18,17 @@ type followBackend struct {
 }
 
 // Following reads the output after the record, so that it is whole for a deploy that has ended.
-func (b followBackend) Following(ctx context.Context, stack string) (*shoalapi.Following, error) {
-	f, err := b.Controller.Following(ctx, stack)
-	if m := b.node.manager(); err == nil && m != nil && visible.To(ctx).SeesValues(stack) {
-		f.Output = m.Follower().Output(stack)
+func (b followBackend) Following(ctx context.Context, stackName string) (*shoalapi.Following, error) {
+	f, err := b.Controller.Following(ctx, stackName)
+	if m := b.node.manager(); err == nil && m != nil && visible.To(ctx).SeesValues(stackName) {
+		f.Output = m.Follower().Output(stackName)
 	}
 	return f, err
 }
 
 // FollowLog returns an attempt's log from whichever manager has it.
-func (b followBackend) FollowLog(ctx context.Context, stack, id string, offset int) (*shoalapi.FollowLog, error) {
-	attempt, err := b.FindAttempt(ctx, stack, id)
+func (b followBackend) FollowLog(ctx context.Context, stackName, id string, offset int) (*shoalapi.FollowLog, error) {
+	attempt, err := b.FindAttempt(ctx, stackName, id)
 	if err != nil {
 		return nil, err
 	}

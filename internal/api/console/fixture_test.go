@@ -118,8 +118,8 @@ func (f *fixture) addNode(name string) {
 }
 
 func newSpec(name string) (spec swarm.ServiceSpec) {
-	stack, _, _ := strings.Cut(name, "_")
-	spec.Name, spec.Labels = name, map[string]string{cluster.LabelStack: stack}
+	stackName, _, _ := strings.Cut(name, "_")
+	spec.Name, spec.Labels = name, map[string]string{cluster.LabelStack: stackName}
 	spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "api:1", Env: []string{"PASSWORD=hunter2"}}
 	spec.TaskTemplate.ContainerSpec.Labels = spec.Labels
 	return spec

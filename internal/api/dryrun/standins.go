@@ -216,20 +216,20 @@ type followStandIn struct {
 	outside *journal
 }
 
-func (s followStandIn) Follow(ctx context.Context, stack string, r shoalapi.FollowRequest) error {
-	return s.noteDeployFromGit(stack, s.Controller.Follow(ctx, stack, r))
+func (s followStandIn) Follow(ctx context.Context, stackName string, r shoalapi.FollowRequest) error {
+	return s.noteDeployFromGit(stackName, s.Controller.Follow(ctx, stackName, r))
 }
 
-func (s followStandIn) SyncFollow(ctx context.Context, stack string, options shoalapi.FollowSync) error {
-	return s.noteDeployFromGit(stack, s.Controller.SyncFollow(ctx, stack, options))
+func (s followStandIn) SyncFollow(ctx context.Context, stackName string, options shoalapi.FollowSync) error {
+	return s.noteDeployFromGit(stackName, s.Controller.SyncFollow(ctx, stackName, options))
 }
 
-func (s followStandIn) noteDeployFromGit(stack string, err error) error {
+func (s followStandIn) noteDeployFromGit(stackName string, err error) error {
 	if err == nil {
 		s.outside.add(shoalapi.DryRunChange{
 			Kind:   "stack",
 			Action: "deploy",
-			Name:   stack,
+			Name:   stackName,
 			Notes:  []string{"The leader would deploy the newest commit.", "Not checked: what the repository holds."},
 		})
 	}

@@ -81,7 +81,8 @@ func (s *submission) bindNewDatabases(ctx context.Context, before *store.Snapsho
 			default:
 				return apierr.Refusal(
 					"%s would publish %s's port %d to everybody: give the port a number on the nodes, "+
-						"or list its clients in the label %s", spec.Name, program, p.TargetPort, cluster.LabelPublishFrom)
+						"or list its clients in the label %s",
+					spec.Name, program, p.TargetPort, cluster.LabelPublishFrom)
 			}
 		}
 	}

@@ -47,9 +47,9 @@ func (w *twoStacks) wantUnchanged(request func() error, want string) {
 	}
 }
 
-func (w *twoStacks) refuseMaintenance(ctx context.Context, stack string, r maintenanceRequest, want string) {
+func (w *twoStacks) refuseMaintenance(ctx context.Context, stackName string, r maintenanceRequest, want string) {
 	w.t.Helper()
-	w.wantUnchanged(func() error { return errorOf(w.SetStackMaintenance(ctx, stack, r)) }, want)
+	w.wantUnchanged(func() error { return errorOf(w.SetStackMaintenance(ctx, stackName, r)) }, want)
 }
 
 func TestMaintenanceKeepsItsSettings(t *testing.T) {

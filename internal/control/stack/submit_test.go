@@ -154,19 +154,19 @@ func (r stackRig) rollBackStack() {
 // wantHistory compares the revisions, as NUMBER=STATE, and returns the stack.
 func (r stackRig) wantHistory(want string) *shoalapi.Stack {
 	r.Helper()
-	stack, err := r.stacks.Stack(r.Context(), "s", false)
+	inspected, err := r.stacks.Stack(r.Context(), "s", false)
 	if err != nil {
 		r.Fatal(err)
 	}
 
 	var got []string
-	for _, revision := range stack.Revisions {
+	for _, revision := range inspected.Revisions {
 		got = append(got, fmt.Sprint(revision.Number, "=", revision.State))
 	}
 	if strings.Join(got, " ") != want {
-		r.Fatalf("got the history %q, want %q\n%+v", got, want, stack)
+		r.Fatalf("got the history %q, want %q\n%+v", got, want, inspected)
 	}
-	return stack
+	return inspected
 }
 
 func (r stackRig) wantRefusal(ctx context.Context, s shoalapi.Submission, want string) {

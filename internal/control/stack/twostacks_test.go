@@ -32,7 +32,9 @@ type twoStacks struct {
 	vera context.Context
 }
 
-func inStack(stack string) map[string]string { return map[string]string{cluster.LabelStack: stack} }
+func inStack(stackName string) map[string]string {
+	return map[string]string{cluster.LabelStack: stackName}
+}
 
 func newTwoStacks(t *testing.T) *twoStacks {
 	w := &twoStacks{t: t, root: roles.WithPerson(t.Context(), roles.Admin("root", "socket"))}

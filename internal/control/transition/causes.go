@@ -131,10 +131,10 @@ func keepChangedExposure(back *swarm.ServiceSpec, s *cluster.Service, c *cluster
 	}
 
 	// Unlike its ports and routes, the revision's egress list is part of the interim spec.
-	exposure, parts := cluster.ExposureOf(&s.Spec), cluster.AllOfAccess&^cluster.PartPorts
-	if exposure.SameLabels(cluster.ExposureOf(c.Spec), cluster.PartEgress) {
+	current, parts := cluster.ExposureOf(&s.Spec), cluster.AllOfAccess&^cluster.PartPorts
+	if current.SameLabels(cluster.ExposureOf(c.Spec), cluster.PartEgress) {
 		parts &^= cluster.PartEgress
 	}
-	exposure.ApplyTo(back, parts)
+	current.ApplyTo(back, parts)
 	return nil
 }

@@ -108,9 +108,9 @@ func (m *Manager) newHooks() http.Handler {
 }
 
 func (m *Manager) handleHurry(w http.ResponseWriter, r *http.Request) {
-	var stack string
-	if rpc.ReadRequest(w, r, &stack) {
-		m.follower.Hurry(stack)
+	var stackName string
+	if rpc.ReadRequest(w, r, &stackName) {
+		m.follower.Hurry(stackName)
 		rpc.Respond(w, struct{}{}, nil)
 	}
 }

@@ -200,7 +200,7 @@ func (e orderError) Error() string {
 func (e orderError) Unwrap() error { return e.cause }
 
 // explainRefusal adds to the error of an order, if there is one, what the user can do about it.
-func (p *Provider) explainRefusal(ctx context.Context, order cloud.Order, refusal error) error {
+func (p *Provider) explainRefusal(ctx context.Context, wanted cloud.Order, refusal error) error {
 	failed, isOfServer := errors.AsType[orderError](refusal)
 	if isOfServer && hcloud.IsError(refusal, hcloud.ErrorCodeResourceLimitExceeded) {
 		return fmt.Errorf("%w\nAsk Hetzner for a higher limit, or delete other servers", refusal)
@@ -209,7 +209,7 @@ func (p *Provider) explainRefusal(ctx context.Context, order cloud.Order, refusa
 		return explainToken(refusal)
 	}
 
-	pr, err := p.read(ctx, order.Name)
+	pr, err := p.read(ctx, wanted.Name)
 	if err != nil {
 		return errors.Join(refusal, err)
 	}
@@ -219,5 +219,5 @@ func (p *Provider) explainRefusal(ctx context.Context, order cloud.Order, refusa
 		return errors.Join(refusal, err)
 	}
 	return fmt.Errorf("%w\nType %s is sold out in %s, or closed to your account.\n%s",
-		refusal, failed.serverType, order.Location, c.describeAlternatives(failed.serverType, order.Location))
+		refusal, failed.serverType, wanted.Location, c.describeAlternatives(failed.serverType, wanted.Location))
 }

@@ -67,23 +67,23 @@ func (r Reader) Stack(name string) (*wire.Stack, error) {
 func (r Reader) addRollout(out *wire.Stack) {
 	ctx := roles.WithPerson(context.Background(), r.Person)
 	measured := stack.Measured{Reports: r.Reports, Requests: r.Requests}
-	stack := stack.InspectStack(ctx, r.Records, measured, out.Name, r.Now, false)
-	out.IsProtected, out.Timeline = stack.IsProtected, stack.Timeline
-	out.Unmigrated, out.Reminders = stack.Unmigrated, stack.Reminders
-	out.Maintenance = stack.Maintenance
-	if len(stack.Revisions) == 0 {
+	inspected := stack.InspectStack(ctx, r.Records, measured, out.Name, r.Now, false)
+	out.IsProtected, out.Timeline = inspected.IsProtected, inspected.Timeline
+	out.Unmigrated, out.Reminders = inspected.Unmigrated, inspected.Reminders
+	out.Maintenance = inspected.Maintenance
+	if len(inspected.Revisions) == 0 {
 		return
 	}
 
-	for i, o := range stack.Revisions {
+	for i, o := range inspected.Revisions {
 		shown := &out.Revisions[len(out.Revisions)-1-i]
 		shown.State, shown.Origin, shown.Reason = o.State, o.Origin, o.Reason
 		shown.WasLive, shown.WasWritten, shown.WentBack = o.WasLive, o.WasWritten, o.WentBack
 		shown.Warnings = o.Warnings
 	}
 
-	out.Stages, out.Behind = stack.Stages, map[string]int{}
-	for _, s := range stack.Services {
+	out.Stages, out.Behind = inspected.Stages, map[string]int{}
+	for _, s := range inspected.Services {
 		switch {
 		case s.ID == "", s.Revision == out.Revisions[0].Number:
 		case s.Revision > 0:
@@ -106,8 +106,8 @@ func (r Reader) addOperations(out *wire.Stack) {
 }
 
 // listVariables returns a stack's stored variables, without their values.
-func (s *Swarm) listVariables(stack string) (rows []wire.VariableRow) {
-	for _, v := range s.Records.VariablesForDeploy(stack).Variables {
+func (s *Swarm) listVariables(stackName string) (rows []wire.VariableRow) {
+	for _, v := range s.Records.VariablesForDeploy(stackName).Variables {
 		rows = append(rows, wire.VariableRow{
 			VariableID: v.VariableID,
 			ChangedBy:  v.ChangedBy,
@@ -137,47 +137,47 @@ func (r Reader) addUnstoredVariables(out *wire.Stack) {
 	}
 }
 
-func (s *Swarm) addStackObjects(stack *wire.Stack) {
+func (s *Swarm) addStackObjects(out *wire.Stack) {
 	for n := range store.List[*cluster.Network](s.Records) {
-		if n.Spec.Labels[cluster.LabelStack] == stack.Name {
-			stack.Networks = append(stack.Networks, n.Spec.Name)
+		if n.Spec.Labels[cluster.LabelStack] == out.Name {
+			out.Networks = append(out.Networks, n.Spec.Name)
 		}
 	}
 	for c := range store.List[*cluster.Secret](s.Records) {
-		if c.Spec.Labels[cluster.LabelStack] == stack.Name && c.VersionOf == "" {
-			stack.Secrets = append(stack.Secrets, c.Spec.Name)
+		if c.Spec.Labels[cluster.LabelStack] == out.Name && c.VersionOf == "" {
+			out.Secrets = append(out.Secrets, c.Spec.Name)
 		}
 	}
 	for c := range store.List[*cluster.Config](s.Records) {
-		if c.Spec.Labels[cluster.LabelStack] == stack.Name && c.VersionOf == "" && cluster.RevisionNumber(&c.Spec) == 0 {
-			stack.Configs = append(stack.Configs, c.Spec.Name)
+		if c.Spec.Labels[cluster.LabelStack] == out.Name && c.VersionOf == "" && cluster.RevisionNumber(&c.Spec) == 0 {
+			out.Configs = append(out.Configs, c.Spec.Name)
 		}
 	}
 
-	slices.Sort(stack.Networks)
-	slices.Sort(stack.Secrets)
-	slices.Sort(stack.Configs)
+	slices.Sort(out.Networks)
+	slices.Sort(out.Secrets)
+	slices.Sort(out.Configs)
 }
 
 // listRevisions returns a stack's revisions, newest first.
-func (s *Swarm) listRevisions(stack string) []*cluster.Config {
-	revisions := slices.Clone(s.Records.Revisions(stack))
+func (s *Swarm) listRevisions(stackName string) []*cluster.Config {
+	revisions := slices.Clone(s.Records.Revisions(stackName))
 	slices.Reverse(revisions)
 	return revisions
 }
 
 // addAuthors finds the audit entry of each revision, which was written along with it.
-func (s *Swarm) addAuthors(stack *wire.Stack) {
+func (s *Swarm) addAuthors(out *wire.Stack) {
 	missing := map[string]*wire.Revision{}
-	for i, r := range stack.Revisions {
-		missing[fmt.Sprint("revision ", r.Number)] = &stack.Revisions[i]
+	for i, r := range out.Revisions {
+		missing[fmt.Sprint("revision ", r.Number)] = &out.Revisions[i]
 	}
 
 	for a := range s.Records.AuditNewestFirst() {
 		if len(missing) == 0 {
 			return
 		}
-		if a.Stack == stack.Name && missing[a.Detail] != nil {
+		if a.Stack == out.Name && missing[a.Detail] != nil {
 			missing[a.Detail].Who = a.Who
 			delete(missing, a.Detail)
 		}
@@ -185,8 +185,8 @@ func (s *Swarm) addAuthors(stack *wire.Stack) {
 }
 
 // LatestRevision returns the number of a stack's newest revision, or 0.
-func (s *Swarm) LatestRevision(stack string) int {
-	if all := s.listRevisions(stack); len(all) > 0 {
+func (s *Swarm) LatestRevision(stackName string) int {
+	if all := s.listRevisions(stackName); len(all) > 0 {
 		return cluster.RevisionNumber(&all[0].Spec)
 	}
 	return 0
@@ -194,12 +194,12 @@ func (s *Swarm) LatestRevision(stack string) int {
 
 // Source returns the Compose files of STACK or STACK/REVISION.
 func (r Reader) Source(ref string) (*wire.Source, error) {
-	stack, number, _ := strings.Cut(ref, "/")
-	if err := r.Person.Check(roles.SeeValues, stack); err != nil {
+	stackName, number, _ := strings.Cut(ref, "/")
+	if err := r.Person.Check(roles.SeeValues, stackName); err != nil {
 		return nil, err
 	}
 
-	for _, c := range r.listRevisions(stack) {
+	for _, c := range r.listRevisions(stackName) {
 		if number != "" && number != strconv.Itoa(cluster.RevisionNumber(&c.Spec)) {
 			continue
 		}
@@ -211,14 +211,14 @@ func (r Reader) Source(ref string) (*wire.Source, error) {
 
 		return &wire.Source{
 			Revision:    cluster.RevisionNumber(&c.Spec),
-			Latest:      r.LatestRevision(stack),
+			Latest:      r.LatestRevision(stackName),
 			Files:       stored.Files,
 			Attachments: stored.Attachments,
 		}, nil
 	}
 
 	if number != "" {
-		return nil, notFound("revision", number+" of stack "+stack)
+		return nil, notFound("revision", number+" of stack "+stackName)
 	}
 	return &wire.Source{}, nil
 }

@@ -26,8 +26,8 @@ import (
 // maxParallelPulls limits the images of one stack that are pulled at a time.
 const maxParallelPulls = 8
 
-// preparer runs the [cluster.Preparation] of each rollout in a goroutine of its own, so that a slow registry holds up no
-// other stack. Only [Controller.RunRollouts] calls its methods.
+// preparer runs the [cluster.Preparation] of each rollout in a goroutine of its own, so that a slow registry holds up
+// no other stack. Only [Controller.RunRollouts] calls its methods.
 type preparer struct {
 	executor *Controller
 	log      *slog.Logger
@@ -131,8 +131,8 @@ func findChange(r *cluster.Rollout, service string) *cluster.ServiceChange {
 	return r.Changes[i]
 }
 
-// If a registry does not answer a submission, its specs lack digests, platforms or slot volumes. The preparation makes up
-// for those lookups once nodes have the images, so the services and the revision end up as without the outage.
+// If a registry does not answer a submission, its specs lack digests, platforms or slot volumes. The preparation makes
+// up for those lookups once nodes have the images, so the services and the revision end up as without the outage.
 
 // completeSpecs adds what a preparation has learned to a stack's pending changes, and to its revision. images has an
 // element for each pull.

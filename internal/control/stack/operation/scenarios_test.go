@@ -121,11 +121,11 @@ func (s *scene) do(line string) error {
 	case "busy":
 		s.busy = rest
 	case "down":
-		stack, err := s.stacks.Stack(ctx, "s", true)
+		inspected, err := s.stacks.Stack(ctx, "s", true)
 		if err != nil {
 			return err
 		}
-		for _, service := range stack.Services {
+		for _, service := range inspected.Services {
 			fmt.Fprintln(&s.out, service.Name, service.IsDown)
 		}
 	case "lead":
