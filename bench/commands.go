@@ -58,7 +58,12 @@ func (w workload) listCommands() []everydayCommand {
 		return everydayCommand{line: line, want: want, times: quickCommandTimes}
 	}
 	slow := func(line, want string, reset func(context.Context, *testbed) error) everydayCommand {
-		return everydayCommand{line: line, want: want, times: slowCommandTimes, reset: reset}
+		return everydayCommand{
+			line:  line,
+			want:  want,
+			times: slowCommandTimes,
+			reset: reset,
+		}
 	}
 	lastLine := fmt.Sprintf("line %d\n", w.times(usualLogLines))
 
