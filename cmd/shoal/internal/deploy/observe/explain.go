@@ -126,6 +126,9 @@ func (r *rollout) explainTasks(
 	fmt.Fprintf(w, "service %s: %d of %d tasks run\n", name, s.ServiceStatus.RunningTasks, s.Wanted())
 	findings := slices.Concat(view.Findings, view.EarlyFindings) // the wait is over, even if the start is not late
 	r.printFindings(ctx, w, api, findings)
+	if r.mayAwaitSetup(view, findings) {
+		fmt.Fprintln(w, progress.Wrap(setupHint, "  "))
+	}
 	if slices.ContainsFunc(findings, status.IsCause) {
 		return
 	}
