@@ -1,5 +1,5 @@
-// Package drill says what a copy of a living swarm may keep and run. It lists what is allowed, so whatever is added to
-// Shoal stays out of a drill until somebody has thought about it. See docs/internals/design/backups.md.
+// Package drill decides what a copy of a running swarm may keep and run. It is an allowlist, so a new feature stays off
+// in a drill until it is listed here. See docs/internals/design/backups.md.
 package drill
 
 import (

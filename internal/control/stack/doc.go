@@ -12,7 +12,7 @@
 //     the cluster state, which it throws away (rehearse.go). After a refusal, nothing has been written.
 //  4. It commits one group of changes: the networks, secrets and configs, the revision, the rollout that lists the
 //     changes of services in order, and the first of those changes (submit.go). From here on the client only watches.
-//  5. Package executor makes the other changes when package rollout says that their turn has come.
+//  5. Package executor makes the other changes in the order that package rollout chooses.
 //
 // # Start, stop, restart and remove
 //

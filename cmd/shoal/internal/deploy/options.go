@@ -36,7 +36,7 @@ const (
 	ReplaceCredentials               // also empty ones, which erase the stored credentials
 )
 
-// Options says what to deploy, and how. Each safety check is on unless an option turns it off.
+// Options holds the settings of a deploy. Each safety check is on unless an option turns it off.
 type Options struct {
 	// Stack is the stack's name. With FindsProject, it and the files are found as Compose does unless they are given.
 	Stack        string

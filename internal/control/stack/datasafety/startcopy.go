@@ -107,7 +107,7 @@ func IsReturningData(snap *store.Snapshot, stack *cluster.Stack, s *cluster.Serv
 	})
 }
 
-// startCopyOption says whether a service can return to its start copy, as far as the reports so far show.
+// startCopyOption records whether a service can return to its start copy, as far as the reports so far show.
 type startCopyOption struct {
 	isPossible bool
 	// changed has the volumes that need the copy.

@@ -16,8 +16,8 @@ import (
 // Package exposure refuses the removal of an access check. This file reports the changes that keep a check, but admit
 // more clients.
 
-// DescribeWidenings returns a finding for each check that admits more than before. describe says what the user may
-// learn of a service, and whether it belongs to another stack that is protected.
+// DescribeWidenings returns a finding for each check that admits more than before. describe returns what the user
+// may learn of a service, and whether it belongs to another stack that is protected.
 func DescribeWidenings(
 	widenings []exposure.Widening,
 	describe func(service string) (isHidden, isProtectedNeighbor bool),

@@ -35,7 +35,7 @@ func ListImages(ctx context.Context, cli command.Cli, stack string) (images Imag
 // service runs, given by its reference. fits, if set, may refuse images.
 //
 // An admin trusts the Source that an operator has stated only if the service runs that image already. Otherwise an
-// operator could choose what goes into a service outside the fence.
+// operator could choose what goes into a service that is free of the operator restrictions.
 func (all Images) Find(stack, source, deployed string, fits func(*shoalapi.SwarmImage) bool) *shoalapi.SwarmImage {
 	var found *shoalapi.SwarmImage
 	for i := range all {
