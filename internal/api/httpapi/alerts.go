@@ -12,29 +12,20 @@ import (
 type Alerts interface {
 	Alerts(ctx context.Context, withCleared bool) (*cluster.AlertList, error)
 	Reminders(ctx context.Context) ([]cluster.Reminder, error)
-	alertRules
-	alertReceivers
-	alertSilences
-}
 
-type alertRules interface {
 	AlertRules(ctx context.Context) ([]cluster.AlertRuleStatus, error)
 	CreateAlertRule(ctx context.Context, spec cluster.AlertRuleSpec) (id string, err error)
 	UpdateAlertRule(ctx context.Context, name string, spec cluster.AlertRuleSpec) error
 	// RemoveAlertRule resets a built-in rule instead of removing it.
 	RemoveAlertRule(ctx context.Context, name string) error
-}
 
-type alertReceivers interface {
 	Receivers(ctx context.Context) ([]cluster.ReceiverStatus, error)
 	CreateReceiver(ctx context.Context, spec cluster.ReceiverSpec) (id string, err error)
 	UpdateReceiver(ctx context.Context, ref string, spec cluster.ReceiverSpec) error
 	RemoveReceiver(ctx context.Context, ref string) error
 	// TestReceiver sends a test message. A failed delivery is a result, not an error.
 	TestReceiver(ctx context.Context, ref string) (*cluster.ReceiverTest, error)
-}
 
-type alertSilences interface {
 	Silences(ctx context.Context) ([]cluster.Silence, error)
 	CreateSilence(ctx context.Context, spec cluster.SilenceSpec) (id string, err error)
 	RemoveSilence(ctx context.Context, ref string) error
@@ -57,10 +48,10 @@ func (a *api) alertRoutes() []route {
 		post(shoalapi.PathRules, with(createAlertSetting(b, Alerts.CreateAlertRule))).onLeader().previewable().
 			describe("createAlertRule", "Creates an alert rule").
 			takes(cluster.AlertRuleSpec{}).returns(shoalapi.Created{}),
-		post(shoalapi.PathRuleUpdate, with(updateAlertSetting(b, Alerts.UpdateAlertRule))).onLeader().previewable().
+		post(shoalapi.PathRuleUpdate, with(serveChangeFor(b, Alerts.UpdateAlertRule))).onLeader().previewable().
 			describe("updateAlertRule", "Replaces an alert rule's spec").
 			takes(cluster.AlertRuleSpec{}),
-		del(shoalapi.PathRule, with(removeAlertSetting(b, Alerts.RemoveAlertRule))).onLeader().previewable().
+		del(shoalapi.PathRule, with(serveActionFor(b, Alerts.RemoveAlertRule))).onLeader().previewable().
 			describe("removeAlertRule", "Removes your own rule, or resets a built-in rule"),
 
 		get(shoalapi.PathReceivers, with(listAlertSettings(b, Alerts.Receivers))).
@@ -69,13 +60,13 @@ func (a *api) alertRoutes() []route {
 		post(shoalapi.PathReceivers, with(createAlertSetting(b, Alerts.CreateReceiver))).onLeader().previewable().
 			describe("createReceiver", "Creates a receiver").
 			takes(cluster.ReceiverSpec{}).returns(shoalapi.Created{}),
-		post(shoalapi.PathReceiverUpdate, with(updateAlertSetting(b, Alerts.UpdateReceiver))).onLeader().previewable().
+		post(shoalapi.PathReceiverUpdate, with(serveChangeFor(b, Alerts.UpdateReceiver))).onLeader().previewable().
 			describe("updateReceiver", "Replaces a receiver's spec").
 			takes(cluster.ReceiverSpec{}),
 		post(shoalapi.PathReceiverTest, with(serveResultFor(a.Alerts, Alerts.TestReceiver))).onLeader().previewable().
 			describe("testReceiver", "Sends a test message. The result has `Response` or `Problem`").
 			returns(cluster.ReceiverTest{}),
-		del(shoalapi.PathReceiver, with(removeAlertSetting(b, Alerts.RemoveReceiver))).onLeader().previewable().
+		del(shoalapi.PathReceiver, with(serveActionFor(b, Alerts.RemoveReceiver))).onLeader().previewable().
 			describe("removeReceiver", "Removes a receiver"),
 
 		get(shoalapi.PathSilences, with(listAlertSettings(b, Alerts.Silences))).
@@ -84,7 +75,7 @@ func (a *api) alertRoutes() []route {
 		post(shoalapi.PathSilences, with(createAlertSetting(b, Alerts.CreateSilence))).onLeader().previewable().
 			describe("createSilence", "Creates a silence").
 			takes(cluster.SilenceSpec{}).returns(shoalapi.Created{}),
-		del(shoalapi.PathSilence, with(removeAlertSetting(b, Alerts.RemoveSilence))).onLeader().previewable().
+		del(shoalapi.PathSilence, with(serveActionFor(b, Alerts.RemoveSilence))).onLeader().previewable().
 			describe("removeSilence", "Ends a silence"),
 	}
 }
@@ -120,18 +111,4 @@ func createAlertSetting[Spec any](b Alerts, create func(Alerts, context.Context,
 		}
 		return c.writeJSON(http.StatusOK, shoalapi.Created{ID: id})
 	}
-}
-
-func updateAlertSetting[Spec any](b Alerts, update func(Alerts, context.Context, string, Spec) error) handlerFunc {
-	return func(c *call) error {
-		var spec Spec
-		if err := c.readJSON(&spec); err != nil {
-			return err
-		}
-		return update(b, c.Context(), c.pathParam, spec)
-	}
-}
-
-func removeAlertSetting(b Alerts, remove func(Alerts, context.Context, string) error) handlerFunc {
-	return func(c *call) error { return remove(b, c.Context(), c.pathParam) }
 }

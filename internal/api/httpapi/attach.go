@@ -18,13 +18,10 @@ func (a *api) attachRoutes() []route {
 // withContainers wraps a handler that needs the Containers backend, and strips the leading slash from the container
 // name.
 func (a *api) withContainers(h handlerFunc) handlerFunc {
-	return func(c *call) error {
-		if err := checkBackend(a.Containers != nil, "containers"); err != nil {
-			return err
-		}
+	return requireBackend(a.Containers != nil, "containers")(func(c *call) error {
 		c.pathParam = strings.TrimPrefix(c.pathParam, "/")
 		return h(c)
-	}
+	})
 }
 
 func (a *api) attachContainer(c *call) error {

@@ -34,21 +34,6 @@ type Containers interface {
 	engine.Committer
 }
 
-// Images serves /images, /distribution and /auth. Package engine documents the methods.
-type Images interface {
-	engine.Images
-}
-
-// Volumes serves /volumes. Package engine documents the methods.
-type Volumes interface {
-	engine.Volumes
-}
-
-// Disk serves /system/df. Package engine documents the method.
-type Disk interface {
-	engine.Disk
-}
-
 // Events serves /events. Package engine documents the method.
 type Events interface {
 	Recall(ctx context.Context, since time.Time) (past []engine.Event, live <-chan engine.Event)
@@ -57,11 +42,6 @@ type Events interface {
 // Usage counts containers and images for /info.
 type Usage interface {
 	Usage(ctx context.Context) (engine.Usage, error)
-}
-
-// Builder serves /build, /session and /grpc. Package engine documents the methods.
-type Builder interface {
-	engine.Builder
 }
 
 // Host describes the machine for /info. It may leave Containers*, Images, Swarm, ServerVersion and SystemTime empty,

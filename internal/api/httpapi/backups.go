@@ -17,20 +17,17 @@ const markLookupTimeout = 15 * time.Second
 
 // Backups manages backup places and reaches into them. Errors are as for [Control].
 type Backups interface {
-	backupPlaces
-	keyRotations
-	// ListBackups returns the backups of volumes in a place, the oldest first.
-	ListBackups(ctx context.Context, place string, q cluster.BackupQuery) ([]cluster.Backup, error)
-	// BackUpSwarm stores the swarm's records in a place.
-	BackUpSwarm(ctx context.Context, place string) (id string, err error)
-}
-
-type backupPlaces interface {
 	BackupPlaces(ctx context.Context) ([]cluster.BackupPlaceSpec, error)
 	BackupAccess(ctx context.Context, place string) (cluster.BackupAccess, error)
 	// SetBackupPlace creates or updates a place, if it can be opened.
 	SetBackupPlace(ctx context.Context, req cluster.BackupPlaceRequest, create bool) (cluster.BackupPlaceResult, error)
 	RemoveBackupPlace(ctx context.Context, place string) error
+
+	keyRotations
+	// ListBackups returns the backups of volumes in a place, the oldest first.
+	ListBackups(ctx context.Context, place string, q cluster.BackupQuery) ([]cluster.Backup, error)
+	// BackUpSwarm stores the swarm's records in a place.
+	BackUpSwarm(ctx context.Context, place string) (id string, err error)
 }
 
 func (a *api) backupRoutes() []route {
@@ -46,7 +43,7 @@ func (a *api) backupRoutes() []route {
 		post(shoalapi.PathPlaceUpdate, with(a.setBackupPlace(false))).onLeader().previewable().withTimeout(slow).
 			describe("updateBackupRepository", "Updates a backup repository, if it can be opened").
 			takes(cluster.BackupPlaceRequest{}).returns(cluster.BackupPlaceResult{}),
-		del(shoalapi.PathPlace, with(a.removeBackupPlace)).onLeader().previewable().
+		del(shoalapi.PathPlace, with(serveActionFor(a.Backups, Backups.RemoveBackupPlace))).onLeader().previewable().
 			describe("removeBackupRepository", "Removes a backup repository from the swarm").
 			returns(struct{}{}),
 
@@ -82,13 +79,6 @@ func (a *api) setBackupPlace(create bool) handlerFunc {
 		}
 		return c.writeJSON(http.StatusOK, result)
 	}
-}
-
-func (a *api) removeBackupPlace(c *call) error {
-	if err := a.Backups.RemoveBackupPlace(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
 }
 
 func (a *api) listBackups(c *call) error {

@@ -357,7 +357,7 @@ func (a *api) pruneBuilds(c *call) error {
 
 // WithGRPC serves BuildKit's gRPC calls, which its own clients send over HTTP/2 without an upgrade. It passes all other
 // requests to next. builder may be nil.
-func WithGRPC(builder Builder, next http.Handler) http.Handler {
+func WithGRPC(builder engine.Builder, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isGRPC := r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 		if !isGRPC || builder == nil {

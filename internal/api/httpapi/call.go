@@ -136,11 +136,7 @@ func parseTime(name, s string) (time.Time, error) {
 			"invalid value for %q: %q is not a Unix timestamp, an RFC 3339 time or a duration", name, s)
 	}
 
-	nano, err := strconv.ParseInt("0"+frac+strings.Repeat("0", 9-len(frac)), 10, 64)
-	if err != nil { // unreachable: ten digits always fit
-		return time.Time{}, err
-	}
-
+	nano, _ := strconv.ParseInt("0"+frac+strings.Repeat("0", 9-len(frac)), 10, 64) // ten digits always fit
 	return time.Unix(min(max(sec, time.Time{}.Unix()), lastUnixSecond), nano), nil
 }
 

@@ -10,12 +10,7 @@ import (
 )
 
 func (a *api) commitRoutes() []route {
-	return []route{post("/commit", func(c *call) error {
-		if err := checkBackend(a.Containers != nil, "containers"); err != nil {
-			return err
-		}
-		return a.commitContainer(c)
-	}).onThisNode().noTimeout()}
+	return []route{post("/commit", a.withContainers(a.commitContainer)).onThisNode().noTimeout()}
 }
 
 func (a *api) commitContainer(c *call) error {
@@ -30,7 +25,7 @@ func (a *api) commitContainer(c *call) error {
 	}
 
 	var err error
-	o.Ref, err = parseCommitRef(c.query.Get("repo"), c.query.Get("tag"))
+	o.Ref, err = parseRepoTag(c.query.Get("repo"), c.query.Get("tag"))
 	if err != nil {
 		return err
 	}
@@ -43,8 +38,8 @@ func (a *api) commitContainer(c *call) error {
 	return c.writeJSON(http.StatusCreated, container.CommitResponse{ID: id})
 }
 
-// parseCommitRef returns the reference for a committed image, or nil if repo is empty.
-func parseCommitRef(repo, tag string) (reference.NamedTagged, error) {
+// parseRepoTag returns the reference for a new image, or nil if repo is empty.
+func parseRepoTag(repo, tag string) (reference.NamedTagged, error) {
 	if repo == "" {
 		return nil, nil
 	}

@@ -13,7 +13,8 @@ func (a *api) configRoutes() []route {
 		get("/configs", a.withControl(serveList(a.Control, Control.Configs))).previewable(),
 		post("/configs/create", a.withControl(a.createConfig)).onLeader().previewable(),
 		get("/configs/{id}", a.withControl(serveResultFor(a.Control, Control.Config))).previewable(),
-		del("/configs/{id}", a.withControl(a.removeConfig)).onLeader().previewable(),
+		del("/configs/{id}", a.withControl(serveActionFor(a.Control, Control.RemoveConfig))).
+			onLeader().previewable().noContent(),
 		post("/configs/{id}/update", a.withControl(a.updateConfig)).onLeader().previewable(),
 		post(shoalapi.PathConfigRotate, a.withControl(a.rotateConfig)).onLeader().previewable().
 			describe("rotateConfig", "Stores a new version of a config, and updates the services that use it").
@@ -39,14 +40,6 @@ func (a *api) createConfig(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusCreated, swarm.ConfigCreateResponse{ID: id})
-}
-
-func (a *api) removeConfig(c *call) error {
-	if err := a.Control.RemoveConfig(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
 }
 
 func (a *api) updateConfig(c *call) error {

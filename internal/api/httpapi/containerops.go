@@ -11,28 +11,8 @@ import (
 // statsInterval is the time between two samples of a container's statistics, as in Docker.
 const statsInterval = time.Second
 
-func (a *api) pauseContainer(c *call) error {
-	if err := a.Containers.Pause(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
-}
-
-func (a *api) unpauseContainer(c *call) error {
-	if err := a.Containers.Unpause(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
-}
-
 func (a *api) renameContainer(c *call) error {
-	if err := a.Containers.Rename(c.Context(), c.pathParam, c.query.Get("name")); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return a.Containers.Rename(c.Context(), c.pathParam, c.query.Get("name"))
 }
 
 func (a *api) topContainer(c *call) error {

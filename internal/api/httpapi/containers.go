@@ -27,19 +27,21 @@ func (a *api) containerRoutes() []route {
 		post("/containers/create", with(a.createContainer)).onThisNode(),
 		get("/containers/{name*}/json", with(a.inspectContainer)),
 		get("/containers/{name*}/logs", with(a.containerLogs)).noTimeout(),
-		post("/containers/{name*}/start", with(a.startContainer)).onThisNode(),
-		post("/containers/{name*}/stop", with(a.stopContainer)).onThisNode().noTimeout(),
-		post("/containers/{name*}/restart", with(a.restartContainer)).onThisNode().noTimeout(),
-		post("/containers/{name*}/kill", with(a.killContainer)).onThisNode(),
+		post("/containers/{name*}/start", with(a.startContainer)).onThisNode().noContent(),
+		post("/containers/{name*}/stop", with(a.stopContainer)).onThisNode().noTimeout().noContent(),
+		post("/containers/{name*}/restart", with(a.restartContainer)).onThisNode().noTimeout().noContent(),
+		post("/containers/{name*}/kill", with(a.killContainer)).onThisNode().noContent(),
 		post("/containers/{name*}/wait", with(a.waitContainer)).onThisNode().noTimeout().endsWithClient(),
 		get("/containers/{name*}/top", with(a.topContainer)),
 		get("/containers/{name*}/stats", with(a.containerStats)).noTimeout(),
 		post("/containers/{name*}/update", with(a.updateContainer)).onThisNode(),
-		post("/containers/{name*}/rename", with(a.renameContainer)).onThisNode(),
-		post("/containers/{name*}/pause", with(a.pauseContainer)).onThisNode(),
-		post("/containers/{name*}/unpause", with(a.unpauseContainer)).onThisNode(),
+		post("/containers/{name*}/rename", with(a.renameContainer)).onThisNode().noContent(),
+		post("/containers/{name*}/pause", with(serveActionFor(a.Containers, Containers.Pause))).
+			onThisNode().noContent(),
+		post("/containers/{name*}/unpause", with(serveActionFor(a.Containers, Containers.Unpause))).
+			onThisNode().noContent(),
 		post("/containers/prune", with(a.pruneContainers)).onThisNode(),
-		del("/containers/{name*}", with(a.removeContainer)).onThisNode(),
+		del("/containers/{name*}", with(a.removeContainer)).onThisNode().noContent(),
 	}
 }
 
@@ -279,12 +281,7 @@ func (a *api) startContainer(c *call) error {
 		return nil
 	}
 
-	if err := a.Containers.Start(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return a.Containers.Start(c.Context(), c.pathParam)
 }
 
 // stopOptions parses the parameters signal and t, the seconds until SIGKILL. A negative t waits forever.
@@ -323,12 +320,7 @@ func (a *api) stopContainer(c *call) error {
 		return nil
 	}
 
-	if err := a.Containers.Stop(c.Context(), c.pathParam, o); err != nil {
-		return err
-	}
-
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return a.Containers.Stop(c.Context(), c.pathParam, o)
 }
 
 func (a *api) restartContainer(c *call) error {
@@ -336,12 +328,7 @@ func (a *api) restartContainer(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Containers.Restart(c.Context(), c.pathParam, o); err != nil {
-		return err
-	}
-
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return a.Containers.Restart(c.Context(), c.pathParam, o)
 }
 
 func (a *api) killContainer(c *call) error {
@@ -351,7 +338,6 @@ func (a *api) killContainer(c *call) error {
 		}
 		return fmt.Errorf("cannot kill container: %s: %w", c.pathParam, err)
 	}
-	c.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
@@ -364,12 +350,7 @@ func (a *api) removeContainer(c *call) error {
 		remove = a.Containers.Purge
 	}
 
-	if err := remove(c.Context(), c.pathParam, c.queryBool("force")); err != nil {
-		return err
-	}
-
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return remove(c.Context(), c.pathParam, c.queryBool("force"))
 }
 
 func (a *api) waitContainer(c *call) error {

@@ -28,10 +28,6 @@ type diskUsageResponse struct {
 }
 
 func (a *api) diskUsage(c *call) error {
-	if err := checkBackend(a.Disk != nil, "disk usage reports"); err != nil {
-		return err
-	}
-
 	o := engine.DiskUsageOptions{Containers: true, Images: true, Volumes: true}
 	builds := true
 	if types, ok := c.query["type"]; ok && c.versionAtLeast(42) {
@@ -185,19 +181,9 @@ type DiskReporter interface {
 const diskReportTimeout = 10 * time.Minute
 
 func (a *api) diskReportRoute() route {
-	return get(shoalapi.PathDisk, a.reportDisk).withTimeout(diskReportTimeout).
+	with := requireBackend(a.DiskReport != nil, "disk usage reports")
+	return get(shoalapi.PathDisk, with(serveResult(a.DiskReport, DiskReporter.ReportDisk))).
+		withTimeout(diskReportTimeout).
 		describe("getDiskUsage", "Measures the node's data directory, by category and by stack").
 		returns(shoalapi.DiskReport{}).worksOnAnyNode()
-}
-
-func (a *api) reportDisk(c *call) error {
-	if err := checkBackend(a.DiskReport != nil, "disk usage reports"); err != nil {
-		return err
-	}
-
-	report, err := a.DiskReport.ReportDisk(c.Context())
-	if err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, report)
 }

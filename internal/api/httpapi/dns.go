@@ -30,15 +30,11 @@ func (a *api) dnsRoutes() []route {
 		del(shoalapi.PathDNSZone, with(a.removeDNSZone)).onLeader().previewable().
 			describe("removeDNSZone", "Removes a DNS zone").
 			query(boolParam("force", "Removes the zone even if it has records of the swarm")),
-		post(shoalapi.PathDNSReclaim, with(a.reclaimDNSName)).onLeader().previewable().
+		post(shoalapi.PathDNSReclaim, with(serveActionFor(a.DNS, DNS.ReclaimDNSName))).onLeader().previewable().
 			describe("reclaimDNSName", "Takes a DNS name back from a standby cluster"),
 	}
 }
 
 func (a *api) removeDNSZone(c *call) error {
 	return a.DNS.RemoveDNSZone(c.Context(), c.pathParam, c.queryBool("force"))
-}
-
-func (a *api) reclaimDNSName(c *call) error {
-	return a.DNS.ReclaimDNSName(c.Context(), c.pathParam)
 }

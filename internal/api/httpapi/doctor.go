@@ -30,8 +30,9 @@ type Doctor interface {
 }
 
 func (a *api) doctorRoutes() []route {
+	with := requireBackend(a.Doctor != nil, "host checks")
 	return []route{
-		get(shoalapi.PathDoctor, a.examineHost).
+		get(shoalapi.PathDoctor, with(a.examineHost)).
 			describe("checkHost", "Runs the [host checks](doctor.md) that only read").
 			query(
 				listParam("peer", "A `HOST` or `HOST:PORT` to probe"),
@@ -39,14 +40,14 @@ func (a *api) doctorRoutes() []route {
 			).
 			returns(doctor.Report{}).worksOnAnyNode(),
 		// A POST, so that a proxy that lets a monitor only read keeps it from starting containers.
-		post(shoalapi.PathDoctor, a.examineHost).onThisNode().endsWithClient().withTimeout(trialsTimeout).
+		post(shoalapi.PathDoctor, with(a.examineHost)).onThisNode().endsWithClient().withTimeout(trialsTimeout).
 			describe("testHost", "Runs the host checks, including [the active checks](doctor.md#active-checks)").
 			query(
 				listParam("peer", "A `HOST` or `HOST:PORT` to probe"),
 				boolParam("firewall", "Runs only the firewall checks"),
 			).
 			returns(doctor.Report{}).worksOnAnyNode(),
-		post(shoalapi.PathTunnels, a.checkTunnels).onThisNode().readOnly().endsWithClient().
+		post(shoalapi.PathTunnels, with(a.checkTunnels)).onThisNode().readOnly().endsWithClient().
 			describe("checkTunnels", "Tests [the tunnels](doctor.md) between pairs of nodes").
 			query(
 				listParam("node", "Selects nodes"),
@@ -59,10 +60,6 @@ func (a *api) doctorRoutes() []route {
 }
 
 func (a *api) examineHost(c *call) error {
-	if err := checkBackend(a.Doctor != nil, "host checks"); err != nil {
-		return err
-	}
-
 	if c.queryBool("firewall") {
 		return c.writeJSON(http.StatusOK, a.Doctor.ExamineFirewall(c.Context()))
 	}
@@ -87,10 +84,6 @@ func (a *api) examineHost(c *call) error {
 }
 
 func (a *api) checkTunnels(c *call) error {
-	if err := checkBackend(a.Doctor != nil, "host checks"); err != nil {
-		return err
-	}
-
 	tunnels, err := a.Doctor.CheckTunnels(c.Context(), c.query["node"], c.queryBool("wireguard"))
 	if err != nil {
 		return err

@@ -42,7 +42,7 @@ func (a *api) dryRunRoutes() []route {
 			returns([]shoalapi.DryRunChange{}),
 		del(shoalapi.PathDryRun, with(func(c *call) error {
 			a.DryRuns.End(c.Context(), c.pathParam)
-			return c.writeJSON(http.StatusOK, struct{}{})
+			return nil
 		})).onThisNode().
 			describe("discardDryRun", "Discards a dry run").
 			returns(struct{}{}),

@@ -33,7 +33,7 @@ func (a *api) edgeRoutes() []route {
 		post(shoalapi.PathEdgeEnable, with(serveChange(a.Edge, Edge.EnableEdge))).onLeader().previewable().
 			describe("enableEdge", "Enables the edge, or replaces its settings").
 			takes(cluster.EdgeSpec{}),
-		post(shoalapi.PathEdgeDisable, with(a.disableEdge)).onLeader().previewable().
+		post(shoalapi.PathEdgeDisable, with(serveAction(a.Edge, Edge.DisableEdge))).onLeader().previewable().
 			describe("disableEdge", "Disables the edge"),
 		get(shoalapi.PathEdgeCertificates, with(serveResult(a.Edge, Edge.EdgeCertificates))).previewable().
 			describe("listCertificates", "Lists the custom certificates").
@@ -42,7 +42,8 @@ func (a *api) edgeRoutes() []route {
 			onLeader().previewable().
 			describe("addCertificate", "Serves the certificate in the secret with this name").
 			returns(shoalapi.EdgeCertificate{}),
-		del(shoalapi.PathEdgeCertificate, with(a.removeEdgeCertificate)).onLeader().previewable().
+		del(shoalapi.PathEdgeCertificate, with(serveActionFor(a.Edge, Edge.RemoveEdgeCertificate))).
+			onLeader().previewable().
 			describe("removeCertificate", "Stops serving a custom certificate"),
 	}
 }
@@ -59,10 +60,4 @@ func (a *api) inspectEdge(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusOK, status)
-}
-
-func (a *api) disableEdge(c *call) error { return a.Edge.DisableEdge(c.Context()) }
-
-func (a *api) removeEdgeCertificate(c *call) error {
-	return a.Edge.RemoveEdgeCertificate(c.Context(), c.pathParam)
 }

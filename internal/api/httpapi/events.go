@@ -13,10 +13,6 @@ import (
 )
 
 func (a *api) streamEvents(c *call) error {
-	if err := checkBackend(a.Events != nil, "events"); err != nil {
-		return err
-	}
-
 	since, err := parseTime("since", c.query.Get("since"))
 	if err != nil {
 		return err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/hex"
 	"fmt"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -67,7 +66,8 @@ func (a *api) folderRoutes() []route {
 				textParam("action", "The last part of the request's path")).internal(),
 		post(shoalapi.PathFolderNode, onLeader(serveRequestFor(a.Stacks, Stacks.PlaceFolder))).onLeader().readOnly().
 			describe("placeFolder", "Chooses the node for a new `./` mount's volume").internal(),
-		post(shoalapi.PathIgnoredFiles, onLeader(a.ignoreFiles)).onLeader().previewable().
+		post(shoalapi.PathIgnoredFiles, onLeader(serveChangeFor(a.Stacks, Stacks.IgnoreFiles))).
+			onLeader().previewable().
 			describe("ignoreFiles", "Makes deploys leave paths in a stack's `./` mounts as the node has them").
 			takes(shoalapi.IgnoredFiles{}).returns(struct{}{}),
 	}
@@ -228,15 +228,4 @@ func (a *api) allowFolderUse(c *call) error {
 		Checkpoint: c.query.Get("checkpoint"),
 		Path:       c.query.Get("path"),
 	})
-}
-
-func (a *api) ignoreFiles(c *call) error {
-	var r shoalapi.IgnoredFiles
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-	if err := a.Stacks.IgnoreFiles(c.Context(), c.pathParam, r); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
 }

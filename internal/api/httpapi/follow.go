@@ -36,7 +36,7 @@ func (a *api) followRoutes() []route {
 		get(shoalapi.PathFollow, with(serveResultFor(a.Follows, Follows.Following))).onLeader().
 			describe("getGitDeployment", "Returns a stack's Git deployment, with the end of its last deploy's output").
 			returns(shoalapi.Following{}),
-		post(shoalapi.PathFollow, with(a.follow)).onLeader().previewable().
+		post(shoalapi.PathFollow, with(serveChangeFor(a.Follows, Follows.Follow))).onLeader().previewable().
 			describe("setGitDeployment", "Starts deploying a stack from a repository, or replaces the options").
 			takes(shoalapi.FollowRequest{}),
 		post(shoalapi.PathFollowSync, with(a.syncFollow)).onLeader().previewable().
@@ -50,17 +50,9 @@ func (a *api) followRoutes() []route {
 			query(textParam("attempt", "Selects an attempt by its ID, instead of the newest"),
 				intParam("offset", "Skips this many bytes. Pass the last response's Next to follow a log")).
 			returns(shoalapi.FollowLog{}),
-		del(shoalapi.PathFollow, with(a.unfollow)).onLeader().previewable().
+		del(shoalapi.PathFollow, with(serveActionFor(a.Follows, Follows.Unfollow))).onLeader().previewable().
 			describe("removeGitDeployment", "Stops deploying from Git, and leaves the services running"),
 	}
-}
-
-func (a *api) follow(c *call) error {
-	var r shoalapi.FollowRequest
-	if err := c.readJSON(&r); err != nil {
-		return err
-	}
-	return a.Follows.Follow(c.Context(), c.pathParam, r)
 }
 
 func (a *api) syncFollow(c *call) error {
@@ -85,5 +77,3 @@ func (a *api) readFollowLog(c *call) error {
 	}
 	return c.writeJSON(http.StatusOK, part)
 }
-
-func (a *api) unfollow(c *call) error { return a.Follows.Unfollow(c.Context(), c.pathParam) }

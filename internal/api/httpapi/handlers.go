@@ -49,14 +49,29 @@ func serveRequestFor[B, In, Out any](backend B, method func(B, context.Context, 
 	}
 }
 
+// serveAction returns the handler for a method without arguments or result.
+func serveAction[B any](backend B, method func(B, context.Context) error) handlerFunc {
+	return func(c *call) error { return method(backend, c.Context()) }
+}
+
+// serveActionFor returns the handler for a method that takes the variable in the route's pattern, and has no result.
+func serveActionFor[B any](backend B, method func(B, context.Context, string) error) handlerFunc {
+	return func(c *call) error { return method(backend, c.Context(), c.pathParam) }
+}
+
 // serveChange returns the handler for a method that takes the request's JSON body, and has no result.
 func serveChange[B, In any](backend B, method func(B, context.Context, In) error) handlerFunc {
+	return serveChangeFor(backend, func(b B, ctx context.Context, _ string, in In) error { return method(b, ctx, in) })
+}
+
+// serveChangeFor is [serveChange] for a method that also takes the variable in the route's pattern.
+func serveChangeFor[B, In any](backend B, method func(B, context.Context, string, In) error) handlerFunc {
 	return func(c *call) error {
 		var in In
 		if err := c.readJSON(&in); err != nil {
 			return err
 		}
-		return method(backend, c.Context(), in)
+		return method(backend, c.Context(), c.pathParam, in)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"reflect"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -46,13 +47,13 @@ const (
 // Config holds the backends of the API. The routes of a nil backend respond with 501.
 type Config struct {
 	Containers  Containers
-	Images      Images
-	Volumes     Volumes
+	Images      engine.Images
+	Volumes     engine.Volumes
 	Folders     engine.Folders
-	Disk        Disk
+	Disk        engine.Disk
 	Events      Events
 	Usage       Usage
-	Builder     Builder
+	Builder     engine.Builder
 	Host        Host
 	Swarm       Swarm
 	Control     Control
@@ -247,12 +248,18 @@ func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			c.Request = r.WithContext(ctx)
 		}
 
-		return rt.handle(c)
+		if err := rt.handle(c); err != nil || rw.status != 0 {
+			return err
+		}
+		if rt.operation.Response.Type == reflect.TypeFor[struct{}]() {
+			return c.writeJSON(rt.status, struct{}{})
+		}
+
+		rw.WriteHeader(rt.status)
+		return nil
 	}()
 	if err != nil {
 		a.handleError(r.Context(), c, err)
-	} else if rw.status == 0 {
-		rw.WriteHeader(http.StatusOK)
 	}
 }
 

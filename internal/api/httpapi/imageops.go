@@ -14,26 +14,11 @@ import (
 
 // joinRepoTag joins a repository and a tag. It returns "" if repo is empty.
 func joinRepoTag(repo, tag string) (string, error) {
-	if repo == "" {
-		return "", nil
+	ref, err := parseRepoTag(repo, tag)
+	if ref == nil {
+		return "", err
 	}
-
-	ref, err := reference.ParseNormalizedNamed(repo)
-	if err != nil {
-		return "", invalidArgument("%s", err)
-	}
-	if _, ok := ref.(reference.Digested); ok {
-		return "", invalidArgument("cannot import digest reference")
-	}
-
-	if tag != "" {
-		ref, err = reference.WithTag(ref, tag)
-		if err != nil {
-			return "", invalidArgument("%s", err)
-		}
-	}
-
-	return reference.FamiliarString(reference.TagNameOnly(ref)), nil
+	return reference.FamiliarString(ref), nil
 }
 
 func (a *api) importImage(c *call, platform *ocispec.Platform) error {

@@ -22,9 +22,7 @@ func (a *api) joinTokenRoutes() []route {
 		post(shoalapi.PathJoinTokens, with(serveChange(a.Team, Team.CreateJoinToken))).onLeader().previewable().
 			describe("createJoinToken", "Creates a join token that works once. The request has only its digest").
 			takes(shoalapi.JoinTokenRequest{}),
-		del(shoalapi.PathJoinToken, with(a.revokeJoinToken)).onLeader().previewable().
+		del(shoalapi.PathJoinToken, with(serveActionFor(a.Team, Team.RevokeJoinToken))).onLeader().previewable().
 			describe("revokeJoinToken", "Revokes the one-time join token with this ID"),
 	}
 }
-
-func (a *api) revokeJoinToken(c *call) error { return a.Team.RevokeJoinToken(c.Context(), c.pathParam) }

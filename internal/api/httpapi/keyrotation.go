@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -24,29 +23,13 @@ func (a *api) keyRotationRoutes() []route {
 		get(shoalapi.PathKeyRotation, with(serveResult(a.Backups, Backups.KeyRotation))).
 			describe("getKeyRotation", "Returns the progress of a key rotation, and the steps that are left to you").
 			returns(shoalapi.KeyRotationStatus{}),
-		post(shoalapi.PathKeyRotation, with(a.rotateKeys)).onLeader().previewable().withTimeout(keyRotationTimeout).
+		post(shoalapi.PathKeyRotation, with(serveChange(a.Backups, Backups.RotateKeys))).
+			onLeader().previewable().withTimeout(keyRotationTimeout).
 			describe("rotateKeys", "Replaces all keys and backup repositories, unless a rotation is unfinished").
 			takes(shoalapi.KeyRotationRequest{}).returns(struct{}{}),
-		post(shoalapi.PathKeyRotationFinish, with(a.finishKeyRotation)).onLeader().previewable().
+		post(shoalapi.PathKeyRotationFinish, with(serveAction(a.Backups, Backups.FinishKeyRotation))).
+			onLeader().previewable().
 			describe("finishKeyRotation", "Marks a key rotation as finished").
 			returns(struct{}{}),
 	}
-}
-
-func (a *api) rotateKeys(c *call) error {
-	var req shoalapi.KeyRotationRequest
-	if err := c.readJSON(&req); err != nil {
-		return err
-	}
-	if err := a.Backups.RotateKeys(c.Context(), req); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
-func (a *api) finishKeyRotation(c *call) error {
-	if err := a.Backups.FinishKeyRotation(c.Context()); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
 }

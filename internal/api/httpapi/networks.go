@@ -16,7 +16,8 @@ func (a *api) networkRoutes() []route {
 		get("/networks/{id}", with(a.inspectNetwork)).previewable(),
 		post("/networks/{id}/connect", with(a.connectNetwork)).onThisNode(),
 		post("/networks/{id}/disconnect", with(a.disconnectNetwork)).onThisNode(),
-		del("/networks/{id}", with(a.removeNetwork)).onThisNode().previewable(),
+		del("/networks/{id}", with(serveActionFor(a.Networks, Networks.RemoveNetwork))).
+			onThisNode().previewable().noContent(),
 	}
 }
 
@@ -72,14 +73,6 @@ func (a *api) createNetwork(c *call) error {
 	}
 
 	return c.writeJSON(http.StatusCreated, created)
-}
-
-func (a *api) removeNetwork(c *call) error {
-	if err := a.Networks.RemoveNetwork(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
 }
 
 func (a *api) pruneNetworks(c *call) error {

@@ -35,7 +35,7 @@ func (a *api) oneOffRoutes() []route {
 				"Creates the task of a [one-off command](../guides/migrations.md#run-a-one-off-command). Attach to "+
 					"its container when the task is ready").
 			takes(shoalapi.Command{}).returns(shoalapi.CommandStarted{}),
-		del(shoalapi.PathCommand, with(a.stopCommand)).onLeader().
+		del(shoalapi.PathCommand, with(serveActionFor(a.OneOff, OneOff.StopCommand))).onLeader().
 			describe("stopCommand", "Stops a task's one-off command"),
 		post(shoalapi.PathCommandKeep, with(a.keepCommand)).onThisNode().
 			describe("keepCommand", "Keeps a task's one-off command for another 30 s. Send this to the task's node").
@@ -69,8 +69,6 @@ func (a *api) startCommand(c *call) error {
 
 	return c.writeJSON(http.StatusOK, shoalapi.CommandStarted{Task: task})
 }
-
-func (a *api) stopCommand(c *call) error { return a.OneOff.StopCommand(c.Context(), c.pathParam) }
 
 func (a *api) keepCommand(c *call) error {
 	return a.OneOff.KeepCommand(c.pathParam, c.queryBool("attached"))

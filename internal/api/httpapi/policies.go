@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -20,7 +19,7 @@ func (a *api) policyRoutes() []route {
 		get(shoalapi.PathPolicies, with(serveResult(a.Policies, Policies.Policies))).previewable().
 			describe("listPolicies", "Lists the [policies](../guides/policies.md), with their current usage").
 			returns([]shoalapi.Policy{}),
-		post(shoalapi.PathPolicies, with(a.putPolicy)).onLeader().previewable().
+		post(shoalapi.PathPolicies, with(serveChange(a.Policies, Policies.PutPolicy))).onLeader().previewable().
 			describe("setPolicy", "Adds or replaces a policy").
 			takes(shoalapi.PolicyRequest{}).returns(struct{}{}),
 		del(shoalapi.PathPolicies, with(a.removePolicy)).onLeader().previewable().
@@ -30,21 +29,6 @@ func (a *api) policyRoutes() []route {
 	}
 }
 
-func (a *api) putPolicy(c *call) error {
-	var req shoalapi.PolicyRequest
-	if err := c.readJSON(&req); err != nil {
-		return err
-	}
-
-	if err := a.Policies.PutPolicy(c.Context(), req); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
 func (a *api) removePolicy(c *call) error {
-	if err := a.Policies.RemovePolicy(c.Context(), c.query.Get("stacks")); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
+	return a.Policies.RemovePolicy(c.Context(), c.query.Get("stacks"))
 }

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -26,10 +25,12 @@ func (a *api) previewRoutes() []route {
 		get(shoalapi.PathPreviewRules, with(serveResultFor(a.Stacks, Stacks.PreviewRules))).previewable().
 			describe("getPreviewSettings", "Returns the settings for a stack's [previews](../guides/previews.md)").
 			returns(cluster.PreviewSpec{}),
-		post(shoalapi.PathPreviewRules, with(a.setPreviewRules)).onLeader().previewable().
+		post(shoalapi.PathPreviewRules, with(serveChangeFor(a.Stacks, Stacks.SetPreviewRules))).
+			onLeader().previewable().
 			describe("setPreviewSettings", "Replaces the settings for a stack's previews").
 			takes(cluster.PreviewSpec{}).returns(struct{}{}),
-		del(shoalapi.PathPreviewRules, with(a.removePreviewRules)).onLeader().previewable().
+		del(shoalapi.PathPreviewRules, with(serveActionFor(a.Stacks, Stacks.RemovePreviewRules))).
+			onLeader().previewable().
 			describe("removePreviewSettings", "Removes a stack's previews and their settings").
 			returns(struct{}{}),
 		get(shoalapi.PathPreviews, with(serveResult(a.Stacks, Stacks.Previews))).previewable().
@@ -41,34 +42,8 @@ func (a *api) previewRoutes() []route {
 		get(shoalapi.PathPreview, with(serveResultFor(a.Stacks, Stacks.Preview))).previewable().
 			describe("getPreview", "Returns a preview by the name of its own stack").
 			returns(shoalapi.Preview{}),
-		del(shoalapi.PathPreview, with(a.endPreview)).onLeader().previewable().
+		del(shoalapi.PathPreview, with(serveActionFor(a.Stacks, Stacks.EndPreview))).onLeader().previewable().
 			describe("removePreview", "Removes a preview").
 			returns(struct{}{}),
 	}
-}
-
-func (a *api) setPreviewRules(c *call) error {
-	var spec cluster.PreviewSpec
-	if err := c.readJSON(&spec); err != nil {
-		return err
-	}
-
-	if err := a.Stacks.SetPreviewRules(c.Context(), c.pathParam, spec); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
-func (a *api) removePreviewRules(c *call) error {
-	if err := a.Stacks.RemovePreviewRules(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
-func (a *api) endPreview(c *call) error {
-	if err := a.Stacks.EndPreview(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
 }

@@ -49,10 +49,7 @@ func (a *api) putRegistryLogin(c *call) error {
 		return err
 	}
 
-	if err := a.Logins.PutRegistryLogin(c.Context(), req.RegistryLoginSpec, req.Password); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
+	return a.Logins.PutRegistryLogin(c.Context(), req.RegistryLoginSpec, req.Password)
 }
 
 func (a *api) removeRegistryLogin(c *call) error {

@@ -21,6 +21,7 @@ type route struct {
 	handle   handlerFunc
 	timeout  time.Duration // 0 means none
 	isUpload bool
+	status   int // of a success for which the handler writes nothing
 	// outlivesClient means that the handler's context is not canceled when the client disconnects.
 	outlivesClient bool
 	needs          Needs
@@ -37,7 +38,8 @@ type Needs struct {
 	Previewable bool
 }
 
-// handlerFunc serves a request. If it returns nil without writing, the response is an empty 200.
+// handlerFunc serves a request. If it returns nil without writing, the response has the route's status. Its
+// body is empty, or {} if the route says that it returns that.
 type handlerFunc func(c *call) error
 
 // key identifies the route in the tables of package compat.
@@ -49,6 +51,7 @@ func newRoute(method, pattern string, h handlerFunc) route {
 		pattern: pattern,
 		handle:  h,
 		timeout: requestTimeout,
+		status:  http.StatusOK,
 		needs:   Needs{ReadOnly: method == http.MethodGet || method == http.MethodHead},
 	}
 }
@@ -111,6 +114,12 @@ func (r route) readOnly() route {
 // previewable returns r as a route of dry runs. It may use only the backends that package dryrun has for its copy.
 func (r route) previewable() route {
 	r.needs.Previewable = true
+	return r
+}
+
+// noContent returns r as a route that responds to a success with 204.
+func (r route) noContent() route {
+	r.status = http.StatusNoContent
 	return r
 }
 

@@ -28,7 +28,8 @@ func (a *api) schedulerRoutes() []route {
 			describe("explainService",
 				"Returns a service's diagnosis. Says where the next task would go, and why tasks wait or fail").
 			returns(cluster.Explanation{}),
-		post(shoalapi.PathServiceRebalance, with(a.rebalanceService)).onLeader().previewable().
+		post(shoalapi.PathServiceRebalance, with(serveActionFor(a.Scheduler, Scheduler.Rebalance))).
+			onLeader().previewable().
 			describe("rebalanceService", "Starts to spread a service's tasks evenly"),
 		get(shoalapi.PathServiceAutoscale, with(serveResultFor(a.Scheduler, Scheduler.Autoscale))).onLeader().
 			describe("getAutoscaling", "Returns the autoscaler's targets and decisions").
@@ -38,8 +39,4 @@ func (a *api) schedulerRoutes() []route {
 				"Returns the canaries' counts and time, or `null` without an update that has canaries").
 			returns(&cluster.CanaryProgress{}),
 	}
-}
-
-func (a *api) rebalanceService(c *call) error {
-	return a.Scheduler.Rebalance(c.Context(), c.pathParam)
 }

@@ -13,7 +13,7 @@ func (a *api) secretRoutes() []route {
 		get("/secrets", a.withControl(serveList(a.Control, Control.Secrets))).previewable(),
 		post("/secrets/create", a.withControl(a.createSecret)).onLeader().previewable(),
 		get("/secrets/{id}", a.withControl(serveResultFor(a.Control, Control.Secret))).previewable(),
-		del("/secrets/{id}", a.withControl(a.removeSecret)).onLeader().previewable(),
+		del("/secrets/{id}", a.withControl(a.removeSecret)).onLeader().previewable().noContent(),
 		post("/secrets/{id}/update", a.withControl(a.updateSecret)).onLeader().previewable(),
 		post(shoalapi.PathSecretRotate, a.withControl(a.rotateSecret)).onLeader().previewable().
 			describe("rotateSecret", "Stores a new version of a secret, and updates the services that use it").
@@ -50,11 +50,7 @@ func (a *api) removeSecret(c *call) error {
 		remove = a.Control.RemoveSecret
 	}
 
-	if err := remove(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return remove(c.Context(), c.pathParam)
 }
 
 func (a *api) updateSecret(c *call) error {

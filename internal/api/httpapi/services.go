@@ -17,13 +17,14 @@ func (a *api) serviceRoutes() []route {
 		get("/services/{id}", a.withControl(a.inspectService)).previewable(),
 		del("/services/{id}", a.withControl(a.removeService)).onLeader().previewable(),
 		post("/services/{id}/update", a.withControl(a.updateService)).onLeader().previewable(),
-		get("/services/{id}/logs", a.serviceLogs).noTimeout(),
+		get("/services/{id}/logs", a.withTaskLogs(a.serviceLogs)).noTimeout(),
 		get(shoalapi.PathServiceSteps, a.withControl(serveResultFor(a.Control, Control.ServiceSteps))).previewable().
 			describe("getServiceHooks",
 				"Returns a service's latest `pre_start` hooks with their tasks and results. Also says whether the "+
 					"service is waiting for hooks, and of which dependencies").
 			returns(shoalapi.Steps{}),
-		post(shoalapi.PathServicePromote, a.withControl(a.promoteService)).onLeader().previewable().
+		post(shoalapi.PathServicePromote, a.withControl(serveActionFor(a.Control, Control.PromoteService))).
+			onLeader().previewable().
 			describe("promoteCanaries", "Promotes the canaries, so that the update continues"),
 	}
 }

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -21,7 +20,7 @@ func (a *api) sleepRoutes() []route {
 			describe("getStackSleep",
 				"Returns whether a stack is [asleep](../guides/scaling.md#sleep-scale-to-zero), or why it is not").
 			returns(shoalapi.StackSleep{}),
-		post(shoalapi.PathStackSleep, with(a.putStackToSleep)).onLeader().previewable().
+		post(shoalapi.PathStackSleep, with(serveActionFor(a.Stacks, Stacks.PutStackToSleep))).onLeader().previewable().
 			describe("putStackToSleep", "Lets a stack fall asleep now, unless a request arrives").
 			returns(struct{}{}),
 		post(shoalapi.PathStackWake, with(a.wakeStack)).onLeader().previewable().
@@ -31,16 +30,6 @@ func (a *api) sleepRoutes() []route {
 	}
 }
 
-func (a *api) putStackToSleep(c *call) error {
-	if err := a.Stacks.PutStackToSleep(c.Context(), c.pathParam); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
 func (a *api) wakeStack(c *call) error {
-	if err := a.Stacks.WakeStack(c.Context(), c.pathParam, c.queryBool("force")); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
+	return a.Stacks.WakeStack(c.Context(), c.pathParam, c.queryBool("force"))
 }

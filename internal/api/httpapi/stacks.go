@@ -78,7 +78,8 @@ func (a *api) stackRoutes() []route {
 			query(textParam("operation", "The ID of the operation"),
 				textParam("made", "Waits up to 10 s until the operation has made more steps than this, or has ended")).
 			returns(shoalapi.OperationProgress{}),
-		post(shoalapi.PathStackProtection, with(a.protectStack)).onLeader().previewable().
+		post(shoalapi.PathStackProtection, with(serveChangeFor(a.Stacks, Stacks.ProtectStack))).
+			onLeader().previewable().
 			describe("protectStack", "Turns the protection of a stack on or off").
 			takes(shoalapi.Protection{}).returns(struct{}{}),
 		post(shoalapi.PathStackMaintenance, with(serveRequestFor(a.Stacks, Stacks.SetStackMaintenance))).
@@ -137,18 +138,6 @@ func (a *api) awaitOperation(c *call) error {
 	return c.writeJSON(http.StatusOK, progress)
 }
 
-func (a *api) protectStack(c *call) error {
-	var p shoalapi.Protection
-	if err := c.readJSON(&p); err != nil {
-		return err
-	}
-
-	if err := a.Stacks.ProtectStack(c.Context(), c.pathParam, p); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
-}
-
 func (a *api) listKeptRestrictions(c *call) error {
 	all, err := a.Stacks.KeptRestrictions(c.Context(), c.query.Get("stack"))
 	if err != nil {
@@ -158,10 +147,7 @@ func (a *api) listKeptRestrictions(c *call) error {
 }
 
 func (a *api) endKeptRestriction(c *call) error {
-	if err := a.Stacks.EndKeptRestriction(c.Context(), c.pathParam, c.query.Get("name")); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
+	return a.Stacks.EndKeptRestriction(c.Context(), c.pathParam, c.query.Get("name"))
 }
 
 // serviceWriter returns the backend for writes of single services. That of stacks adds their kept restrictions.

@@ -23,12 +23,7 @@ func (a *api) swarmRoutes() []route {
 
 // withControl wraps a handler that needs the Control backend.
 func (a *api) withControl(h handlerFunc) handlerFunc {
-	return func(c *call) error {
-		if err := checkBackend(a.Control != nil, "swarms"); err != nil {
-			return err
-		}
-		return h(c)
-	}
+	return requireBackend(a.Control != nil, "swarms")(h)
 }
 
 func (a *api) leaveSwarm(c *call) error {

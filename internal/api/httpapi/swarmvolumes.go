@@ -46,7 +46,7 @@ func (a *api) swarmVolumeRoutes() []route {
 			describe("listVolumes", "Lists the swarm's volumes").
 			query(textParam("volume", "Selects one volume")).
 			returns([]cluster.VolumeStatus{}),
-		post(shoalapi.PathVolumeUpdate, with(a.changeVolume(SwarmVolumes.UpdateVolume))).onLeader().previewable().
+		post(shoalapi.PathVolumeUpdate, with(serveChange(a.Homes, SwarmVolumes.UpdateVolume))).onLeader().previewable().
 			describe("updateVolume", "Changes a volume's `Settings`").
 			takes(cluster.VolumeRequest{}).returns(struct{}{}),
 		post(shoalapi.PathVolumeAdopt, with(a.beginMove(SwarmVolumes.AdoptVolume))).onLeader().previewable().
@@ -54,13 +54,15 @@ func (a *api) swarmVolumeRoutes() []route {
 				"Makes the swarm track a volume that exists on `Node`. `Slots`, such as `[\"db.2\"]`, names the "+
 					"replicas whose data it is. If it replaces a volume that is lost or cannot move, a move begins").
 			takes(cluster.VolumeRequest{}).returns(shoalapi.MoveStarted{}),
-		post(shoalapi.PathVolumeForget, with(a.changeVolume(SwarmVolumes.ForgetVolume))).onLeader().previewable().
+		post(shoalapi.PathVolumeForget, with(serveChange(a.Homes, SwarmVolumes.ForgetVolume))).onLeader().previewable().
 			describe("forgetVolume", "Makes the swarm forget where a volume's data is").
 			takes(cluster.VolumeRequest{}).returns(struct{}{}),
-		post(shoalapi.PathVolumeCancel, with(a.changeVolume(SwarmVolumes.CancelVolumeMove))).onLeader().previewable().
+		post(shoalapi.PathVolumeCancel, with(serveChange(a.Homes, SwarmVolumes.CancelVolumeMove))).
+			onLeader().previewable().
 			describe("cancelVolumeMove", "Cancels a volume's move").
 			takes(cluster.VolumeRequest{}).returns(struct{}{}),
-		post(shoalapi.PathVolumeMaintenance, with(a.setMaintenance)).onLeader().previewable().
+		post(shoalapi.PathVolumeMaintenance, with(serveChange(a.Homes, SwarmVolumes.SetMaintenance))).
+			onLeader().previewable().
 			describe("setMaintenance", "Keeps a node's volumes from failing over during a planned outage").
 			takes(shoalapi.MaintenanceRequest{}).returns(struct{}{}),
 
@@ -85,30 +87,6 @@ func (a *api) listSwarmVolumes(c *call) error {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, all)
-}
-
-func (a *api) changeVolume(change func(SwarmVolumes, context.Context, cluster.VolumeRequest) error) func(*call) error {
-	return func(c *call) error {
-		var req cluster.VolumeRequest
-		if err := c.readJSON(&req); err != nil {
-			return err
-		}
-		if err := change(a.Homes, c.Context(), req); err != nil {
-			return err
-		}
-		return c.writeJSON(http.StatusOK, struct{}{})
-	}
-}
-
-func (a *api) setMaintenance(c *call) error {
-	var req shoalapi.MaintenanceRequest
-	if err := c.readJSON(&req); err != nil {
-		return err
-	}
-	if err := a.Homes.SetMaintenance(c.Context(), req); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
 }
 
 func (a *api) backUpVolume(c *call) error {

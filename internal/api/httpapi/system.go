@@ -19,13 +19,15 @@ import (
 )
 
 func (a *api) systemRoutes() []route {
+	withDisk := requireBackend(a.Disk != nil, "disk usage reports")
+	withEvents := requireBackend(a.Events != nil, "events")
 	return []route{
 		get("/_ping", a.ping),
 		head("/_ping", a.ping),
 		get("/version", a.systemVersion),
 		get("/info", a.systemInfo),
-		get("/system/df", a.diskUsage).noTimeout(),
-		get("/events", a.streamEvents).noTimeout(),
+		get("/system/df", withDisk(a.diskUsage)).noTimeout(),
+		get("/events", withEvents(a.streamEvents)).noTimeout(),
 		get("/plugins", a.listPlugins),
 	}
 }

@@ -12,6 +12,10 @@ const (
 	attrTaskID    = "com.docker.swarm.task.id"
 )
 
+func (a *api) withTaskLogs(h handlerFunc) handlerFunc {
+	return requireBackend(a.TaskLogs != nil, "service logs")(h)
+}
+
 func (a *api) serviceLogs(c *call) error { return a.streamTaskLogs(c, LogTarget{Service: c.pathParam}) }
 
 func (a *api) taskLogs(c *call) error { return a.streamTaskLogs(c, LogTarget{Task: c.pathParam}) }
@@ -19,10 +23,6 @@ func (a *api) taskLogs(c *call) error { return a.streamTaskLogs(c, LogTarget{Tas
 // streamTaskLogs streams the logs of tasks from all nodes. As in Docker, an error before the stream opens becomes an
 // HTTP error, and a later one is reported in the stream.
 func (a *api) streamTaskLogs(c *call, target LogTarget) error {
-	if err := checkBackend(a.TaskLogs != nil, "service logs"); err != nil {
-		return err
-	}
-
 	o, err := c.logOptions()
 	if err != nil {
 		return err

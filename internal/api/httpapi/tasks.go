@@ -4,6 +4,6 @@ func (a *api) taskRoutes() []route {
 	return []route{
 		get("/tasks", a.withControl(serveList(a.Control, Control.Tasks))).previewable(),
 		get("/tasks/{id}", a.withControl(serveResultFor(a.Control, Control.Task))).previewable(),
-		get("/tasks/{id}/logs", a.taskLogs).noTimeout(),
+		get("/tasks/{id}/logs", a.withTaskLogs(a.taskLogs)).noTimeout(),
 	}
 }

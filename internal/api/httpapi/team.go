@@ -14,41 +14,29 @@ import (
 // Team manages a team's console, its people and their activity, and one-time join tokens. Errors are as for
 // [Control].
 type Team interface {
-	teamSettings
-	teamAccounts
-	teamSecondFactors
-	teamSessions
-	teamTokens
-	joinTokens
-}
-
-type teamSettings interface {
 	// Team describes the settings and accounts. CheckTeam also asks each manager whether it serves the console.
 	Team(ctx context.Context) (*cluster.Team, error)
 	CheckTeam(ctx context.Context) (*cluster.Team, error)
 	ServeConsole(ctx context.Context, spec cluster.ConsoleSpec) error
 	StopConsole(ctx context.Context) error
-}
 
-type teamAccounts interface {
 	CreateUser(ctx context.Context, r cluster.AccountRequest) error
 	ResetUser(ctx context.Context, r cluster.AccountRequest) error
 	GrantRoles(ctx context.Context, r cluster.AccountRequest) error
 	RemoveAccount(ctx context.Context, r cluster.AccountRequest) error
 	// ReportRevocation runs the change, and returns what became of the credentials of whoever has the name.
 	ReportRevocation(ctx context.Context, name string, change func() error) (shoalapi.Revocation, error)
-}
 
-type teamSecondFactors interface {
 	ResetSecondFactor(ctx context.Context, r cluster.AccountRequest) error
 	SetSecondFactorPolicy(ctx context.Context, policy cluster.SecondFactorPolicy) error
-}
 
-type teamSessions interface {
 	EndSessions(ctx context.Context, r cluster.AccountRequest) error
 	// AllowShell checks and records that the caller opens a shell in a task.
 	AllowShell(ctx context.Context, task string) error
 	Activity(ctx context.Context, q cluster.AuditQuery) ([]*cluster.Audit, error)
+
+	teamTokens
+	joinTokens
 }
 
 func (a *api) teamRoutes() []route {
@@ -61,7 +49,7 @@ func (a *api) teamRoutes() []route {
 		post(shoalapi.PathTeamServe, with(serveChange(a.Team, Team.ServeConsole))).onLeader().previewable().
 			describe("serveConsole", "Serves the console and the remote API").
 			takes(cluster.ConsoleSpec{}),
-		post(shoalapi.PathTeamStop, with(a.stopConsole)).onLeader().previewable().
+		post(shoalapi.PathTeamStop, with(serveAction(a.Team, Team.StopConsole))).onLeader().previewable().
 			describe("stopConsole", "Stops serving the console, and removes the tokens"),
 
 		post(shoalapi.PathTeamCreate, with(serveChange(a.Team, Team.CreateUser))).onLeader().previewable().
@@ -99,7 +87,7 @@ func (a *api) teamRoutes() []route {
 			describe("removeToken", "Removes the API token with this name").
 			returns(shoalapi.Revocation{}),
 
-		post(shoalapi.PathTaskShell, with(a.allowShell)).onLeader().
+		post(shoalapi.PathTaskShell, with(serveActionFor(a.Team, Team.AllowShell))).onLeader().
 			describe("authorizeShell", "Authorizes and audits a shell in a task, without opening the shell").
 			internal(),
 		get(shoalapi.PathActivity, with(a.listActivity)).
@@ -147,10 +135,6 @@ func (a *api) inspectTeam(c *call) error {
 
 	return c.writeJSON(http.StatusOK, team)
 }
-
-func (a *api) stopConsole(c *call) error { return a.Team.StopConsole(c.Context()) }
-
-func (a *api) allowShell(c *call) error { return a.Team.AllowShell(c.Context(), c.pathParam) }
 
 func (a *api) listActivity(c *call) (err error) {
 	q := cluster.AuditQuery{Stack: c.query.Get("stack"), Who: c.query.Get("who"), Before: c.query.Get("before")}

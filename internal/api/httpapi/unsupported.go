@@ -46,22 +46,13 @@ func unsupportedRoutes() []route {
 	return routes
 }
 
-// checkBackend returns a NotImplemented error if a backend is not configured. resource is a plural noun.
-func checkBackend(configured bool, resource string) error {
-	if configured {
-		return nil
-	}
-	return notImplemented("%s are not supported by this node", resource)
-}
-
-// requireBackend returns a wrapper for handlers that runs [checkBackend] first.
+// requireBackend returns a wrapper for handlers that responds with 501 if a backend is not configured. resource is a
+// plural noun.
 func requireBackend(configured bool, resource string) func(handlerFunc) handlerFunc {
 	return func(h handlerFunc) handlerFunc {
-		return func(c *call) error {
-			if err := checkBackend(configured, resource); err != nil {
-				return err
-			}
-			return h(c)
+		if configured {
+			return h
 		}
+		return func(*call) error { return notImplemented("%s are not supported by this node", resource) }
 	}
 }

@@ -60,8 +60,5 @@ func (a *api) changeVariables(c *call) error {
 }
 
 func (a *api) removeVariables(c *call) error {
-	if err := a.Stacks.RemoveVariables(c.Context(), c.pathParam, c.queryBool("previews")); err != nil {
-		return err
-	}
-	return c.writeJSON(http.StatusOK, struct{}{})
+	return a.Stacks.RemoveVariables(c.Context(), c.pathParam, c.queryBool("previews"))
 }

@@ -18,8 +18,9 @@ type VolumeKeeper interface {
 }
 
 func (a *api) keeperRoutes() []route {
+	with := requireBackend(a.Keeper != nil, "volume replicas")
 	return []route{
-		get(shoalapi.PathVolumeProgress, a.getVolumeProgress).
+		get(shoalapi.PathVolumeProgress, with(a.getVolumeProgress)).
 			describe("listVolumeProgress", "Returns the progress of each move to this node").
 			query(
 				boolParam("sizes", "Also measures the volumes whose primary node this is"),
@@ -30,9 +31,5 @@ func (a *api) keeperRoutes() []route {
 }
 
 func (a *api) getVolumeProgress(c *call) error {
-	if err := checkBackend(a.Keeper != nil, "volume replicas"); err != nil {
-		return err
-	}
-
 	return c.writeJSON(http.StatusOK, a.Keeper.VolumeProgress(c.Context(), c.queryBool("sizes"), c.query["id"]...))
 }

@@ -4,6 +4,8 @@ import (
 	"net/http"
 
 	"github.com/moby/moby/api/types/volume"
+
+	"shoal.dev/shoal/internal/engine"
 )
 
 func (a *api) volumeRoutes() []route {
@@ -12,8 +14,8 @@ func (a *api) volumeRoutes() []route {
 		get("/volumes", with(a.listVolumes)),
 		post("/volumes/create", with(a.createVolume)).onThisNode(),
 		post("/volumes/prune", with(a.pruneVolumes)).onThisNode().noTimeout(),
-		get("/volumes/{name*}", with(serveResultFor(a.Volumes, Volumes.InspectVolume))),
-		del("/volumes/{name*}", with(a.removeVolume)).onThisNode(),
+		get("/volumes/{name*}", with(serveResultFor(a.Volumes, engine.Volumes.InspectVolume))),
+		del("/volumes/{name*}", with(a.removeVolume)).onThisNode().noContent(),
 	}
 }
 
@@ -50,12 +52,7 @@ func (a *api) removeVolume(c *call) error {
 	if err != nil {
 		return err
 	}
-	if err := a.Volumes.RemoveVolume(c.Context(), c.pathParam, force); err != nil {
-		return err
-	}
-
-	c.w.WriteHeader(http.StatusNoContent)
-	return nil
+	return a.Volumes.RemoveVolume(c.Context(), c.pathParam, force)
 }
 
 func (a *api) pruneVolumes(c *call) error {
