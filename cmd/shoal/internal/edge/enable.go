@@ -120,7 +120,7 @@ func runEnable(ctx context.Context, dockerCLI command.Cli, flags *pflag.FlagSet)
 			"  Give it a zone with 'shoal dns add', or use 'shoal edge cert add'.")
 	}
 
-	return reportStart(ctx, dockerCLI, spec)
+	return reportStart(ctx, dockerCLI)
 }
 
 // applyFlags returns spec with the options that the user gave.
@@ -214,17 +214,12 @@ func parseDNSServer(text string) (netip.AddrPort, error) {
 }
 
 // reportStart waits for the nodes, and prints which of them serve. It fails if any does not.
-func reportStart(ctx context.Context, dockerCLI command.Cli, sent cluster.EdgeSpec) error {
+func reportStart(ctx context.Context, dockerCLI command.Cli) error {
 	status, err := waitForNodes(ctx, dockerCLI)
 	if err != nil {
 		return fmt.Errorf("the edge is enabled, but its state is unknown: %w", err)
 	}
 
-	if sent.TraefikConfig != "" && status.Spec.TraefikConfig == "" ||
-		!sent.EntryPoints.IsZero() && status.Spec.EntryPoints.IsZero() {
-		return errors.New("the edge is enabled, but the leader's version has dropped --traefik-config and " +
-			"the entry points: upgrade all managers, and run this again")
-	}
 	for _, warning := range status.Warnings {
 		fmt.Fprintln(dockerCLI.Err(), daemon.Printable(warning))
 	}
