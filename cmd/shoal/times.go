@@ -31,27 +31,3 @@ func resolveTimes(flags *pflag.FlagSet, now time.Time) error {
 
 	return nil
 }
-
-// daysValue is a duration flag of docker/cli that also takes days and weeks.
-type daysValue struct{ pflag.Value }
-
-// Set implements pflag.Value.
-func (v daysValue) Set(text string) error { return v.Value.Set(timespec.Plain(text)) }
-
-// acceptDays makes all durations among flags take the forms of package timespec, until [restoreDurations].
-func acceptDays(flags *pflag.FlagSet) {
-	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Value.Type() == "duration" {
-			f.Value = daysValue{f.Value}
-		}
-	})
-}
-
-// restoreDurations gives parsed flags their own values back, on whose types docker/cli's commands and the help depend.
-func restoreDurations(flags *pflag.FlagSet) {
-	flags.VisitAll(func(f *pflag.Flag) {
-		if v, ok := f.Value.(daysValue); ok {
-			f.Value = v.Value
-		}
-	})
-}

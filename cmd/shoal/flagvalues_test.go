@@ -17,9 +17,9 @@ func TestListFlagsTakeEveryLine(t *testing.T) {
 	} {
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		list := flags.StringSlice("list", []string{"default"}, "")
-		acceptLines(flags)
+		wrapValues(flags)
 		err := flags.Parse([]string{"--list", value})
-		restoreLists(flags)
+		unwrapValues(t.Output(), flags)
 
 		_, isList := flags.Lookup("list").Value.(pflag.SliceValue)
 		if got := fmt.Sprintf("%q", *list); got != want || err != nil || !isList {
