@@ -13,11 +13,11 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/connhelper"
 	"github.com/docker/cli/cli/connhelper/ssh"
-	"github.com/docker/cli/cli/context/docker"
 	cliflags "github.com/docker/cli/cli/flags"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"shoal.dev/shoal/cmd/shoal/internal/bearer"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/machines"
 	"shoal.dev/shoal/cmd/shoal/internal/multiplex"
@@ -124,11 +124,5 @@ func daemonHost(dc *command.DockerCli, opts *cliflags.ClientOptions) (string, er
 		return os.Getenv(client.EnvOverrideHost), nil
 	}
 
-	meta, err := dc.ContextStore().GetMetadata(name)
-	if err != nil {
-		return "", err
-	}
-
-	ep, err := docker.EndpointFromContext(meta)
-	return ep.Host, err
+	return bearer.ContextHost(dc.ContextStore(), name)
 }

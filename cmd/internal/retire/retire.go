@@ -14,6 +14,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/intent"
 )
 
@@ -168,9 +169,7 @@ type slot struct {
 
 // holdsUp reports whether t has yet to stop on the drained node n, or to start elsewhere in one of n's slots.
 func holdsUp(t swarm.Task, n swarm.Node, slots map[slot]bool) bool {
-	switch t.Status.State {
-	case swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed, swarm.TaskStateRejected,
-		swarm.TaskStateOrphaned, swarm.TaskStateRemove:
+	if cluster.Terminal(t.Status.State) {
 		return false
 	}
 

@@ -18,18 +18,14 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"shoal.dev/shoal/internal/cluster"
 )
 
 // These labels must match those in internal/cluster.
 const (
-	labelPrivileged  = "shoal.privileged"
-	labelDevices     = "shoal.devices"
-	labelDeviceRules = "shoal.device-rules"
 	labelMaxReplicas = "shoal.max-replicas"
-	labelAllow       = "shoal.allow-privileged"
 	labelFloating    = "shoal.floating-address"
-	labelData        = "shoal.data"
-	labelShareImages = "shoal.share-images"
 )
 
 const (
@@ -76,7 +72,7 @@ func addCreateFlags(c *cobra.Command, _ command.Cli) {
 
 	runBefore(c, func(c *cobra.Command, _ []string) error {
 		if *privileged {
-			if err := c.Flags().Set("label", labelPrivileged+"=true"); err != nil {
+			if err := c.Flags().Set("label", cluster.LabelPrivileged+"=true"); err != nil {
 				return err
 			}
 		}
@@ -85,7 +81,7 @@ func addCreateFlags(c *cobra.Command, _ command.Cli) {
 			return nil
 		}
 
-		return c.Flags().Set("label", labelDevices+"="+strings.Join(*devices, ","))
+		return c.Flags().Set("label", cluster.LabelDevices+"="+strings.Join(*devices, ","))
 	})
 }
 
@@ -104,7 +100,7 @@ func addUpdateFlags(c *cobra.Command, cli command.Cli) {
 				value = "true"
 			}
 
-			if err := setLabel(flags, labelPrivileged, value); err != nil {
+			if err := setLabel(flags, cluster.LabelPrivileged, value); err != nil {
 				return err
 			}
 		}
@@ -118,7 +114,8 @@ func addUpdateFlags(c *cobra.Command, cli command.Cli) {
 			return err
 		}
 
-		return setLabel(flags, labelDevices, editDeviceList(s.Service.Spec.Labels[labelDevices], *add, *rm))
+		devices := editDeviceList(s.Service.Spec.Labels[cluster.LabelDevices], *add, *rm)
+		return setLabel(flags, cluster.LabelDevices, devices)
 	})
 }
 
@@ -161,7 +158,7 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 	c.RunE = func(c *cobra.Command, args []string) error {
 		labels := map[string]string{}
 		if c.Flags().Changed(flagAllow) {
-			labels[labelAllow] = strconv.FormatBool(*allowed)
+			labels[cluster.LabelAllowPrivileged] = strconv.FormatBool(*allowed)
 		}
 
 		if c.Flags().Changed(flagMaxReplicas) {
@@ -173,11 +170,11 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 		}
 
 		if c.Flags().Changed(flagData) {
-			labels[labelData] = *data
+			labels[cluster.LabelData] = *data
 		}
 
 		if c.Flags().Changed(flagShareImages) {
-			labels[labelShareImages] = strconv.FormatBool(*share)
+			labels[cluster.LabelShareImages] = strconv.FormatBool(*share)
 		}
 
 		if len(labels) == 0 {
@@ -195,8 +192,8 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 		}
 
 		maps.Copy(sw.Swarm.Spec.Labels, labels)
-		if sw.Swarm.Spec.Labels[labelData] == "" {
-			delete(sw.Swarm.Spec.Labels, labelData)
+		if sw.Swarm.Spec.Labels[cluster.LabelData] == "" {
+			delete(sw.Swarm.Spec.Labels, cluster.LabelData)
 		}
 
 		if _, err := api.SwarmUpdate(c.Context(), client.SwarmUpdateOptions{
@@ -206,7 +203,7 @@ func addSwarmFlags(c *cobra.Command, cli command.Cli) {
 			return err
 		}
 
-		if labels[labelAllow] == "false" {
+		if labels[cluster.LabelAllowPrivileged] == "false" {
 			if err := warnPrivilegedServices(c, cli); err != nil {
 				return err
 			}
@@ -230,8 +227,8 @@ func warnPrivilegedServices(c *cobra.Command, cli command.Cli) error {
 	}
 
 	for _, s := range list.Items {
-		hasDevices := s.Spec.Labels[labelDevices] != "" || s.Spec.Labels[labelDeviceRules] != ""
-		if on, _ := strconv.ParseBool(s.Spec.Labels[labelPrivileged]); on || hasDevices {
+		hasDevices := s.Spec.Labels[cluster.LabelDevices] != "" || s.Spec.Labels[cluster.LabelDeviceRules] != ""
+		if on, _ := strconv.ParseBool(s.Spec.Labels[cluster.LabelPrivileged]); on || hasDevices {
 			fmt.Fprintf(cli.Err(), "WARNING: service %s has devices or privileges: "+
 				"its running tasks keep them, and new tasks stay pending\n", s.Spec.Name)
 		}

@@ -52,12 +52,7 @@ func newList(short string, run func(ctx context.Context, format string) error) *
 
 func newSettingsList[T any](c commands, short, path string, printText func(io.Writer, []T)) *cobra.Command {
 	return newList(short, func(ctx context.Context, format string) error {
-		var all []T
-		body, err := daemon.GetJSON(ctx, c.Cli, path, &all)
-		if err != nil {
-			return err
-		}
-		return daemon.Print(c.Cli, format, body, func(w io.Writer) { printText(w, all) }, asRows(all)...)
+		return daemon.PrintList(ctx, c.Cli, path, format, printText)
 	})
 }
 
@@ -124,11 +119,4 @@ func copyFlags(flags *pflag.FlagSet, fields map[string]any) (err error) {
 		}
 	})
 	return err
-}
-
-func asRows[T any](all []T) (rows []any) {
-	for _, row := range all {
-		rows = append(rows, row)
-	}
-	return rows
 }

@@ -27,7 +27,7 @@ func (c commands) newAlertList() *cobra.Command {
 		for _, warning := range list.Warnings {
 			fmt.Fprintln(c.Err(), "WARNING:", warning)
 		}
-		return daemon.Print(c.Cli, format, body, func(w io.Writer) { printAlerts(w, &list) }, asRows(list.Alerts)...)
+		return daemon.Print(c.Cli, format, body, func(w io.Writer) { printAlerts(w, &list) }, list.Alerts...)
 	})
 
 	cmd.Flags().BoolVarP(&all, "all", "a", false, "Also list cleared alerts")

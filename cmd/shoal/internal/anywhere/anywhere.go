@@ -6,6 +6,7 @@
 package anywhere
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,10 +65,7 @@ func listMembers(ctx context.Context, api client.APIClient) ([]member, error) {
 
 	var out []member
 	for _, n := range list.Items {
-		m := member{id: n.ID, name: n.Description.Hostname, memory: n.Description.Resources.MemoryBytes}
-		if m.name == "" {
-			m.name = n.ID
-		}
+		m := member{id: n.ID, name: cmp.Or(n.Description.Hostname, n.ID), memory: n.Description.Resources.MemoryBytes}
 
 		if n.Status.State != swarm.NodeStateReady {
 			m.downState = string(n.Status.State)

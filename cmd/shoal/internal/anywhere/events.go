@@ -22,6 +22,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -194,9 +196,7 @@ func (w *eventWatcher) followNode(ctx context.Context, m member, o client.Events
 			fmt.Fprintf(w.stderr, "WARNING: cannot read the events of node %s, retrying: %v\n", m.name, err)
 		}
 
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if wait.Sleep(ctx, retryInterval) != nil {
 			return
 		}
 	}
@@ -263,9 +263,9 @@ func (w *eventWatcher) mergeEvents(ctx context.Context, done <-chan struct{}, em
 		received time.Time
 	}
 	var queue []queuedEvent
-	wait := reorderWindow
+	window := reorderWindow
 	if w.opts.Until != "" {
-		wait = listReorderWindow
+		window = listReorderWindow
 	}
 
 	tick := time.NewTicker(reorderWindow / 5)
@@ -287,7 +287,7 @@ func (w *eventWatcher) mergeEvents(ctx context.Context, done <-chan struct{}, em
 		// Release every event that has waited long enough, and all events before it.
 		n := 0
 		for i, e := range queue {
-			if last || ctx.Err() != nil || time.Since(e.received) >= wait {
+			if last || ctx.Err() != nil || time.Since(e.received) >= window {
 				n = i + 1
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -116,9 +117,7 @@ func writeContainers(cli command.Cli, list []nodeContainer, format string, quiet
 	plain := make([]container.Summary, len(list))
 	for i, r := range list {
 		labels := map[string]string{labelNode: r.node.name}
-		for k, v := range r.Labels {
-			labels[k] = v
-		}
+		maps.Copy(labels, r.Labels)
 
 		r.Labels = labels
 		plain[i] = r.Summary

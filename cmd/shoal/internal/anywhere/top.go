@@ -92,7 +92,6 @@ type usageReport struct {
 // sample holds a container's counters at one point in time.
 type sample struct {
 	labels map[string]string
-	name   string
 	node   member
 	at     time.Time
 	cpu    uint64 // nanoseconds
@@ -211,9 +210,6 @@ func sampleAll(ctx context.Context, dockerCLI command.Cli, nodes []member) (map[
 
 func sampleContainer(ctx context.Context, api client.APIClient, c container.Summary) (sample, error) {
 	s := sample{labels: c.Labels}
-	if len(c.Names) > 0 {
-		s.name = strings.TrimPrefix(c.Names[0], "/")
-	}
 
 	res, err := api.ContainerStats(ctx, c.ID, client.ContainerStatsOptions{})
 	if err != nil {

@@ -103,7 +103,7 @@ func runLogin(ctx context.Context, dockerCLI command.Cli, opts loginOptions, isP
 
 	fmt.Fprintf(dockerCLI.Out(), "You are signed in as %s (%s) until %s.\n", daemon.Printable(bearer.Name),
 		daemon.Printable(cluster.FormatGrants(bearer.Grants)), daemon.FormatTime(bearer.EndsAt))
-	return useContext(dockerCLI, name)
+	return UseContext(dockerCLI, name, "shoal stack ls")
 }
 
 // chooseContext returns the context to sign in for, and its sign-in so far. A new context's sign-in has only an
@@ -180,25 +180,22 @@ func findListener(ctx context.Context, swarm *transport) (*manager, error) {
 	return nil, errNoListener(swarm.addresses[0])
 }
 
-func useContext(dockerCLI command.Cli, name string) error {
+// UseContext makes a context the current one, and suggests a first command. It warns if a variable keeps the commands
+// from that context.
+func UseContext(dockerCLI command.Cli, name, firstCommand string) error {
 	dockerCLI.ConfigFile().CurrentContext = name
 	if err := dockerCLI.ConfigFile().Save(); err != nil {
 		return fmt.Errorf("selecting context %s: %w", name, err)
 	}
 
-	fmt.Fprintf(dockerCLI.Out(), "Your commands now go there (context %q). Try: shoal stack ls\n", name)
-	WarnOfOverride(dockerCLI)
-	return nil
-}
-
-// WarnOfOverride warns if a variable keeps the commands from the context that has just been selected.
-func WarnOfOverride(streams command.Streams) {
+	fmt.Fprintf(dockerCLI.Out(), "Your commands now go there (context %q). Try: %s\n", name, firstCommand)
 	for _, variable := range []string{EnvHost, envToken, client.EnvOverrideHost, command.EnvOverrideContext} {
 		if os.Getenv(variable) != "" {
-			fmt.Fprintf(streams.Err(), "WARNING: %s overrides the context; unset it first\n", variable)
-			return
+			fmt.Fprintf(dockerCLI.Err(), "WARNING: %s overrides the context; unset it first\n", variable)
+			break
 		}
 	}
+	return nil
 }
 
 func revoke(ctx context.Context, swarm *transport, token string) error {

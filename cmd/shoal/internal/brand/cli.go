@@ -75,8 +75,8 @@ func (c *Cli) Err() *streams.Out {
 // test can catch changes in docker/cli.
 func (c *Cli) Wrap(root *cobra.Command) (missing []string) {
 	for path, which := range rewrittenOutput {
-		cmd := findCommand(root, strings.Fields(path))
-		if cmd == nil || cmd.RunE == nil {
+		cmd, rest, err := root.Find(strings.Fields(path))
+		if err != nil || len(rest) > 0 || cmd.RunE == nil {
 			missing = append(missing, path)
 			continue
 		}
@@ -101,20 +101,6 @@ func (c *Cli) Wrap(root *cobra.Command) (missing []string) {
 	}
 
 	return missing
-}
-
-func findCommand(c *cobra.Command, path []string) *cobra.Command {
-	if len(path) == 0 {
-		return c
-	}
-
-	for _, child := range c.Commands() {
-		if child.Name() == path[0] {
-			return findCommand(child, path[1:])
-		}
-	}
-
-	return nil
 }
 
 // rewriteStream returns a stream to dst that rewrites each write starting with prefix. It counts as a terminal if dst

@@ -3,6 +3,8 @@ package daemon
 import (
 	"context"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // MaxSilence is how long a wait goes on without an answer. That covers an election, and a daemon's restart.
@@ -23,10 +25,8 @@ func Poll(ctx context.Context, interval time.Duration, done func() (bool, error)
 		}
 
 		DropReadAhead(ctx)
-		select {
-		case <-time.After(max(interval, min(3*time.Since(start), longestPause))):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, max(interval, min(3*time.Since(start), longestPause))); err != nil {
+			return err
 		}
 	}
 }

@@ -48,12 +48,9 @@ func newTableCommand[T any](
 				return err
 			}
 
-			var rows []any
-			for _, row := range rowsOf(status) {
-				rows = append(rows, row)
-			}
+			rows := rowsOf(status)
 
-			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printTable(w, rowsOf(status)) }, rows...)
+			return daemon.Print(dockerCLI, format, body, func(w io.Writer) { printTable(w, rows) }, rows...)
 		},
 	}
 

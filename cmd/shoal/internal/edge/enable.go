@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 const (
@@ -257,10 +258,8 @@ func waitForNodes(ctx context.Context, dockerCLI command.Cli) (*cluster.EdgeStat
 			return status, err
 		}
 
-		select {
-		case <-time.After(startPollInterval):
-		case <-ctx.Done():
-			return nil, ctx.Err()
+		if err := wait.Sleep(ctx, startPollInterval); err != nil {
+			return nil, err
 		}
 	}
 }

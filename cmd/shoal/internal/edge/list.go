@@ -36,18 +36,13 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 				return errors.New("the edge is disabled: run 'shoal edge enable --email ADDRESS'")
 			}
 
-			var rows []any
-			for _, r := range status.Routes {
-				rows = append(rows, r)
-			}
-
 			problems := []string{"Not checked: the nodes that serve these. That requires the admin role."}
 			if showsNodes {
 				problems = nodeProblems(status)
 			}
 
 			text := func(w io.Writer) { printStatus(w, status, problems) }
-			return daemon.Print(dockerCLI, format, body, text, rows...)
+			return daemon.Print(dockerCLI, format, body, text, status.Routes...)
 		},
 	}
 

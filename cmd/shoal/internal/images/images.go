@@ -41,7 +41,7 @@ func addSwarmFlag(ls *cobra.Command, cli command.Cli) {
 		if err != nil {
 			return err
 		}
-		return runList(cmd.Context(), cli, format)
+		return daemon.PrintList(cmd.Context(), cli, shoalapi.PathImages, format, printImages)
 	}
 }
 
@@ -72,10 +72,6 @@ func chooseFormat(flags *pflag.FlagSet, args []string) (format string, err error
 func List(ctx context.Context, cli command.Cli) (all []shoalapi.SwarmImage, err error) {
 	_, err = daemon.GetJSON(ctx, cli, shoalapi.PathImages, &all)
 	return all, err
-}
-
-func runList(ctx context.Context, cli command.Cli, format string) error {
-	return daemon.PrintList(ctx, cli, shoalapi.PathImages, format, printImages)
 }
 
 func printImages(w io.Writer, all []shoalapi.SwarmImage) {

@@ -8,10 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/cmd/internal/setup"
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 )
-
-// labelInstance is the engine label with the ID that a machine has in its cloud. dist/aws.yaml sets it too.
-const labelInstance = "shoal.instance"
 
 // engineLabels returns the labels that `up` gives the machine.
 func (m *machine) engineLabels() map[string]string {
@@ -19,7 +17,7 @@ func (m *machine) engineLabels() map[string]string {
 		return zoneLabels(m.zone)
 	}
 
-	labels := map[string]string{labelInstance: m.serverID}
+	labels := map[string]string{cloudinfo.LabelInstance: m.serverID}
 	maps.Copy(labels, zoneLabels(m.zone))
 	return labels
 }

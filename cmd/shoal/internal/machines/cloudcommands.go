@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/internal/cloud"
+	"shoal.dev/shoal/cmd/shoal/internal/bearer"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
@@ -165,7 +166,7 @@ func (r *cloudRun) create(ctx context.Context, order cloud.Order) error {
 		if err := o.Create(ctx, order, r.serverType); err != nil || r.dryRun || r.restore.IsDrill() {
 			return err
 		}
-		return useContext(r.progress(), r.name)
+		return bearer.UseContext(r.progress(), r.name, "shoal node ls")
 	})
 }
 

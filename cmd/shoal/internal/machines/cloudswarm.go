@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/cmd/shoal/internal/volume"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/cloudinfo"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/lib/text"
@@ -29,8 +30,6 @@ const (
 	vacateTimeout = 10 * time.Minute
 	// forgetTimeout exceeds the five minutes for which AWS may keep a machine that it has been told to terminate.
 	forgetTimeout = 7 * time.Minute
-
-	labelStack = "com.docker.stack.namespace"
 )
 
 // manager returns a Cli that reaches the connected manager.
@@ -133,7 +132,7 @@ func (r *cloudRun) ListNodes(ctx context.Context) (nodes []cloud.Node, err error
 		nodes = append(nodes, cloud.Node{
 			ID:        n.ID,
 			Name:      nodeName(n),
-			ServerID:  n.Description.Engine.Labels[labelInstance],
+			ServerID:  n.Description.Engine.Labels[cloudinfo.LabelInstance],
 			Role:      cloud.Role(n.Spec.Role),
 			IsReady:   isReady(n) && (!isManager(n) || isReachable(n)),
 			IsDrained: n.Spec.Availability == swarm.NodeAvailabilityDrain,

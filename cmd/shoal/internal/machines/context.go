@@ -77,19 +77,7 @@ func (u *upRun) switchContext(t target) error {
 	if err != nil {
 		return fmt.Errorf("saving the context: %w", err)
 	}
-	return useContext(u.cli, name)
-}
-
-// useContext makes a context the current one, and says so.
-func useContext(cli command.Cli, name string) error {
-	cli.ConfigFile().CurrentContext = name
-	if err := cli.ConfigFile().Save(); err != nil {
-		return fmt.Errorf("saving the context: %w", err)
-	}
-
-	fmt.Fprintf(cli.Out(), "Your commands now go there (context %q). Try: shoal node ls\n", name)
-	bearer.WarnOfOverride(cli)
-	return nil
+	return bearer.UseContext(u.cli, name, "shoal node ls")
 }
 
 // ensureContext returns the name of a context that points to url, which it creates if necessary. The name is base,

@@ -92,8 +92,10 @@ func (r *rebootRun) run(ctx context.Context, names []string) error {
 	if err := volume.AnnounceOutages(ctx, r.cli, outages); err != nil || r.dryRun {
 		return err
 	}
-	if err := r.confirm(ctx); err != nil {
-		return err
+	if !r.yes {
+		if err := prompt.Confirm(ctx, r.cli, "Continue?", "nothing was rebooted: answer y, or give --yes"); err != nil {
+			return err
+		}
 	}
 
 	p := progress{pending: nodeNames(nodes)}
@@ -161,19 +163,6 @@ func (r *rebootRun) checkNode(ctx context.Context, n swarm.Node) (bootID string,
 		return "", errors.New(boot.Obstacle)
 	}
 	return boot.ID, err
-}
-
-func (r *rebootRun) confirm(ctx context.Context) error {
-	if r.yes {
-		return nil
-	}
-
-	fmt.Fprint(r.cli.Out(), "Continue? [y/N] ")
-	yes, err := prompt.ReadYes(ctx, r.cli.In())
-	if err == nil && !yes {
-		err = errors.New("nothing was rebooted: answer y, or give --yes")
-	}
-	return err
 }
 
 // call sends a request to a node's own daemon.

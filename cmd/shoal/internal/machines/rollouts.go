@@ -11,6 +11,7 @@ import (
 
 	"shoal.dev/shoal/cmd/internal/setup"
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -68,7 +69,7 @@ func (u *upgradeRun) listRollouts(ctx context.Context) (names []string, _ error)
 // stackNames returns the sorted names of the services' stacks.
 func stackNames(services []swarm.Service) (names []string) {
 	for _, s := range services {
-		if name := s.Spec.Labels[labelStack]; name != "" {
+		if name := s.Spec.Labels[cluster.LabelStack]; name != "" {
 			names = append(names, name)
 		}
 	}

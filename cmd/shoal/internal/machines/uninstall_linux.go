@@ -98,13 +98,7 @@ func approveRemoval(ctx context.Context, streams command.Streams, s teardown.Sur
 		return errors.New("--purge asks first, and there is no terminal: add --yes")
 	}
 
-	fmt.Fprint(streams.Out(), "This cannot be undone. Continue? [y/N] ")
-	yes, err := prompt.ReadYes(ctx, streams.In())
-	if err == nil && !yes {
-		err = errors.New("not confirmed")
-	}
-
-	return err
+	return prompt.Confirm(ctx, streams, "This cannot be undone. Continue?", "not confirmed")
 }
 
 // describePurge lists what a purge deletes, and the volumes whose files it leaves.

@@ -2,11 +2,8 @@ package machines
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -241,14 +238,9 @@ func (u *upgradeRun) checkHealth(ctx context.Context) error { return checkHealth
 
 // checkHealth returns nil if `swarm health` is ok, apart from broken tunnels, which make no restart less safe.
 func checkHealth(ctx context.Context, cli command.Cli) error {
-	resp, err := daemon.Do(ctx, cli, http.MethodGet, shoalapi.PathSwarmHealth, "", nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-
+	ctx, _ = daemon.RecordStale(ctx) // the error says more than that warning
 	var health shoalapi.SwarmHealth
-	if err := json.NewDecoder(io.LimitReader(resp.Body, daemon.MaxShortResponse)).Decode(&health); err != nil {
+	if _, err := daemon.GetJSON(ctx, cli, shoalapi.PathSwarmHealth, &health); err != nil {
 		return err
 	}
 	if health.Status != shoalapi.StatusOK && len(health.Reasons) > health.BrokenTunnels {

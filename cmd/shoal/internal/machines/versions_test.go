@@ -140,7 +140,7 @@ func TestPredatesRelease(t *testing.T) {
 
 func TestUpgradeWaitsForRollouts(t *testing.T) {
 	var service swarm.Service
-	service.Spec.Labels = map[string]string{labelStack: "shop"}
+	service.Spec.Labels = map[string]string{cluster.LabelStack: "shop"}
 
 	var out strings.Builder
 	var looksLeft atomic.Int32

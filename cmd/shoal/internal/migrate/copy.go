@@ -19,9 +19,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
-// optionVNI is the network option that holds the VXLAN ID. It is not copied: the destination assigns its own.
-const optionVNI = "com.docker.network.driver.overlay.vxlanid_list"
-
 // copier creates the source swarm's objects in the destination swarm.
 type copier struct {
 	*sourceSwarm
@@ -140,7 +137,7 @@ func (c *copier) copyNetworks(ctx context.Context) error {
 		}
 
 		options := maps.Clone(n.Options)
-		delete(options, optionVNI)
+		delete(options, cluster.OptionVNI) // the destination assigns its own
 		created, err := c.api.NetworkCreate(ctx, n.Name, client.NetworkCreateOptions{
 			Driver:     n.Driver,
 			EnableIPv6: &n.EnableIPv6,

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"time"
@@ -230,10 +229,7 @@ func showPlan(cmd *cobra.Command, dockerCLI *dryrun.Cli, r *request) (fleet.Weig
 		return err
 	}
 
-	t, err := newTakeover(f, r, preview, dockerCLI.Out())
-	if err != nil {
-		return 0, err
-	}
+	t := newTakeover(f, r, preview, dockerCLI.Out())
 
 	return t.showPlan(ctx, func(image string) string {
 		login, _ := command.RetrieveAuthTokenFromImage(dockerCLI.ConfigFile(), image) // it is only the second choice
@@ -246,11 +242,5 @@ func confirm(ctx context.Context, streams command.Streams) error {
 		return errors.New("a takeover asks first, and there is no terminal: add --yes")
 	}
 
-	_, _ = io.WriteString(streams.Out(), "Go on? [y/N] ")
-	yes, err := prompt.ReadYes(ctx, streams.In())
-	if err == nil && !yes {
-		return errors.New("not confirmed, and nothing was changed")
-	}
-
-	return err
+	return prompt.Confirm(ctx, streams, "Go on?", "not confirmed, and nothing was changed")
 }

@@ -101,10 +101,5 @@ func lead(ctx context.Context, cli command.Cli, m *setup.Machine) error {
 	}
 	defer f.Close(ctx)
 
-	t, err := newTakeover(f, &r, nil, stdio)
-	if err != nil {
-		return err
-	}
-
-	return t.run(ctx)
+	return newTakeover(f, &r, nil, stdio).run(ctx)
 }

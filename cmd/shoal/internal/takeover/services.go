@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/migrate"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/carry"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
+	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -61,15 +63,6 @@ func (s savedService) isCreated() bool { return s.Fate == migrate.Copied || s.Fa
 func readSaved(m *member) (saved savedService) {
 	_ = json.Unmarshal(m.Saved, &saved) // a daemon refuses the empty spec that a damaged one leaves
 	return saved
-}
-
-func newServices(f *fleet.Fleet, r *request, carrier carry.Carrier, preview previewer) *services {
-	return &services{
-		fleet:   f,
-		request: r,
-		carrier: carrier,
-		preview: preview,
-	}
 }
 
 // api returns a manager of a side. A stored group may have outlived Docker's swarm.
@@ -258,9 +251,7 @@ func (s *services) readSecrets(ctx context.Context, secrets []swarm.Secret) (map
 	}
 
 	read, err := s.carrier.ReadSecrets(ctx, others)
-	for id, content := range read {
-		data[id] = content
-	}
+	maps.Copy(data, read)
 
 	return data, err
 }
@@ -293,9 +284,9 @@ func (s *services) checkStopped(ctx context.Context, members []*member, side fle
 		}
 
 		for _, t := range tasks[service.ID] {
-			if n, err := s.fleet.Node(t.NodeID); err == nil && !hasEnded(t) {
+			if n, err := s.fleet.Node(t.NodeID); err == nil && !cluster.Terminal(t.Status.State) {
 				return fmt.Errorf("%s runs in %s, on %s", m.Name, side, n.Name)
-			} else if t.DesiredState == swarm.TaskStateRunning && !hasEnded(t) {
+			} else if t.DesiredState == swarm.TaskStateRunning && !cluster.Terminal(t.Status.State) {
 				return fmt.Errorf("%s has a task in %s", m.Name, side)
 			}
 		}
@@ -310,13 +301,6 @@ func (s *services) checkStopped(ctx context.Context, members []*member, side fle
 	}
 
 	return err
-}
-
-func hasEnded(t swarm.Task) bool {
-	return slices.Contains([]swarm.TaskState{
-		swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed, swarm.TaskStateRejected,
-		swarm.TaskStateRemove, swarm.TaskStateOrphaned,
-	}, t.Status.State)
 }
 
 // start keeps a service that has data waiting for the tasks of its stop, which may have been given up on. Docker would
@@ -353,7 +337,9 @@ func (s *services) start(ctx context.Context, members []*member, side fleet.Side
 // isStillStopping reports whether a task of a stopped service can still write to its data.
 func isStillStopping(spec *swarm.ServiceSpec, tasks []swarm.Task) bool {
 	return isStopped(spec) && len(listWritable(spec)) > 0 &&
-		slices.ContainsFunc(tasks, func(t swarm.Task) bool { return t.NodeID != "" && !hasEnded(t) })
+		slices.ContainsFunc(tasks, func(t swarm.Task) bool {
+			return t.NodeID != "" && !cluster.Terminal(t.Status.State)
+		})
 }
 
 // isGrowing reports whether a service has fewer replicas than before its stop, and is to get them back.

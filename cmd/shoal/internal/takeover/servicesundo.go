@@ -130,9 +130,9 @@ func (s *services) compareWithSaved(m *member, spec *swarm.ServiceSpec, tasks []
 	})
 
 	for _, mt := range listWritable(spec) {
-		options := mountOptions(mt)
+		options := carry.MountDriver(mt).Options
 		isLocal := mt.Type == mount.TypeBind || strings.Contains(mt.Source, ".Node.") ||
-			mountsOtherFiles(options) && !isPortable(options)
+			carry.MountsOtherFiles(options) && !isPortable(options)
 		isSaved := slices.ContainsFunc(listWritable(&saved.Spec), func(old mount.Mount) bool {
 			return isSameSource(old, mt) && path.Clean(old.Target) == path.Clean(mt.Target)
 		})

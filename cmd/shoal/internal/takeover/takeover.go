@@ -61,26 +61,18 @@ type takeover struct {
 type previewer func(try func(client.APIClient) error) error
 
 // newTakeover returns the takeover of a fleet. Without a previewer, its plans leave the dry run out.
-func newTakeover(f *fleet.Fleet, r *request, preview previewer, out io.Writer) (*takeover, error) {
-	carrier, err := carry.New(f)
-	if err != nil {
-		return nil, err
-	}
-
+func newTakeover(f *fleet.Fleet, r *request, preview previewer, out io.Writer) *takeover {
+	carrier := carry.New(f)
 	return &takeover{
-		request:  r,
-		kinds:    newKinds(f, r, carrier, preview),
+		request: r,
+		kinds: map[string]kind{
+			kindService:   &services{fleet: f, request: r, carrier: carrier, preview: preview},
+			kindContainer: &containers{fleet: f, request: r},
+		},
 		carrier:  carrier,
 		journal:  configJournal{f.Shoal},
 		machines: fleetMachines{f},
 		out:      out,
-	}, nil
-}
-
-func newKinds(f *fleet.Fleet, r *request, carrier carry.Carrier, preview previewer) map[string]kind {
-	return map[string]kind{
-		kindService:   newServices(f, r, carrier, preview),
-		kindContainer: &containers{fleet: f, request: r},
 	}
 }
 

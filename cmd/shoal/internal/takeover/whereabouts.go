@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	"shoal.dev/shoal/cmd/shoal/internal/takeover/carry"
 	"shoal.dev/shoal/cmd/shoal/internal/takeover/fleet"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -40,19 +41,6 @@ func (s *services) listVolumeOptions(ctx context.Context) (map[string]map[string
 	})
 
 	return found, err
-}
-
-func mountOptions(mt mount.Mount) map[string]string {
-	if mt.VolumeOptions == nil || mt.VolumeOptions.DriverConfig == nil {
-		return nil
-	}
-
-	return mt.VolumeOptions.DriverConfig.Options
-}
-
-// mountsOtherFiles reports whether a volume with these options mounts another file system.
-func mountsOtherFiles(options map[string]string) bool {
-	return len(options) > 0 && options["size"] == ""
 }
 
 func isPortable(options map[string]string) bool {
@@ -85,8 +73,8 @@ func (v *dockerView) isTiedToNode(mt mount.Mount) bool {
 		return !isSystemPath(path.Clean(mt.Source))
 	case mt.Type != mount.TypeVolume, mt.Source == "":
 		return false
-	case mountsOtherFiles(mountOptions(mt)):
-		return !isPortable(mountOptions(mt))
+	case carry.MountsOtherFiles(carry.MountDriver(mt).Options):
+		return !isPortable(carry.MountDriver(mt).Options)
 	case strings.Contains(mt.Source, ".Node."):
 		return true
 	}
@@ -94,7 +82,7 @@ func (v *dockerView) isTiedToNode(mt mount.Mount) bool {
 	// It may have been created by hand. A node without that definition would make an empty volume.
 	defined, portable := 0, 0
 	for _, volumes := range v.volumeOptions {
-		if options := volumes[mt.Source]; mountsOtherFiles(options) {
+		if options := volumes[mt.Source]; carry.MountsOtherFiles(options) {
 			defined++
 			if isPortable(options) {
 				portable++
@@ -116,9 +104,10 @@ func (v *dockerView) checkWhereabouts(m *member, spec *swarm.ServiceSpec, tasks 
 
 	idle = slices.Compact(slices.Sorted(slices.Values(idle)))
 	for _, mt := range spec.TaskTemplate.ContainerSpec.Mounts {
-		isCopied := mt.Type == mount.TypeVolume && mt.Source != "" && !mountsOtherFiles(mountOptions(mt))
+		options := carry.MountDriver(mt).Options
+		isCopied := mt.Type == mount.TypeVolume && mt.Source != "" && !carry.MountsOtherFiles(options)
 		isTied := spec.Mode.Replicated != nil && v.isTiedToNode(mt)
-		isPerSlot := strings.Contains(mt.Source+mountOptions(mt)["device"], ".Task.Slot")
+		isPerSlot := strings.Contains(mt.Source+options["device"], ".Task.Slot")
 		switch {
 		case isCopied && strings.Contains(mt.Source, "{{") && (m.Running == 0 || m.Running < len(tasks)):
 			m.remarks.Add(fleet.Risk, m.Name, "gets empty volumes for %s, since only a task that runs shows their "+

@@ -74,7 +74,7 @@ func runActivity(ctx context.Context, dockerCLI command.Cli, o activityOptions) 
 
 	slices.Reverse(entries)
 	printText := func(w io.Writer) { printActivity(w, entries) }
-	return daemon.Print(dockerCLI, o.format, body, printText, templateValues(entries)...)
+	return daemon.Print(dockerCLI, o.format, body, printText, entries...)
 }
 
 func printActivity(w io.Writer, entries []cluster.Audit) {

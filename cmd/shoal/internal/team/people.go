@@ -143,7 +143,7 @@ func newListCommand(dockerCLI command.Cli) *cobra.Command {
 			}
 
 			printText := func(w io.Writer) { printAccounts(w, team.Accounts) }
-			return daemon.Print(dockerCLI, format, body, printText, templateValues(team.Accounts)...)
+			return daemon.Print(dockerCLI, format, body, printText, team.Accounts...)
 		},
 	}
 
@@ -178,11 +178,4 @@ func printRow(table io.Writer, cells ...string) {
 		cells[i] = daemon.Printable(strings.Join(strings.Fields(cell), " "))
 	}
 	fmt.Fprintln(table, strings.Join(cells, "\t"))
-}
-
-func templateValues[T any](list []T) (values []any) {
-	for _, v := range list {
-		values = append(values, v)
-	}
-	return values
 }

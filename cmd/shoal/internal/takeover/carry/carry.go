@@ -136,6 +136,6 @@ type carrier struct {
 type place struct{ node, name string }
 
 // New returns the carrier of a fleet.
-func New(f *fleet.Fleet) (Carrier, error) {
-	return &carrier{fleet: f, planned: map[place]int64{}}, nil
+func New(f *fleet.Fleet) Carrier {
+	return &carrier{fleet: f, planned: map[place]int64{}}
 }

@@ -98,7 +98,7 @@ func describeVolume(ctx context.Context, v *volume.Volume) volumeState {
 		return volumeState{}
 	}
 
-	state := volumeState{Exists: true, Driver: v.Driver, IsExternal: mountsOtherFiles(v.Options)}
+	state := volumeState{Exists: true, Driver: v.Driver, IsExternal: MountsOtherFiles(v.Options)}
 	if !isLocal(v) {
 		return state
 	}
@@ -118,7 +118,7 @@ func describeVolume(ctx context.Context, v *volume.Volume) volumeState {
 }
 
 // isLocal reports whether the volume's files are in its directory.
-func isLocal(v *volume.Volume) bool { return v.Driver == localDriver && !mountsOtherFiles(v.Options) }
+func isLocal(v *volume.Volume) bool { return v.Driver == localDriver && !MountsOtherFiles(v.Options) }
 
 // isVacant reports whether a rename can put files into v, which may be nil.
 func isVacant(v *volume.Volume) bool {

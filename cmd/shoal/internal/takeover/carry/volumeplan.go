@@ -123,7 +123,7 @@ func (p *volumePlan) refuse(subject, format string, args ...any) {
 func (p *volumePlan) takeVolumes(uses []Use, move []string) {
 	byName := map[string][]Use{}
 	for _, u := range uses {
-		switch driver := mountDriver(u.Mount); {
+		switch driver := MountDriver(u.Mount); {
 		case u.Mount.Type == mount.TypeCluster:
 			p.refuse(u.Owner, "mounts the cluster volume %s, and Shoal has no CSI: copy its files to a local volume",
 				u.Mount.Source)
@@ -142,7 +142,8 @@ func (p *volumePlan) takeVolumes(uses []Use, move []string) {
 	}
 }
 
-func mountDriver(m mount.Mount) mount.Driver {
+// MountDriver returns the driver of a volume mount, or the zero value.
+func MountDriver(m mount.Mount) mount.Driver {
 	if m.VolumeOptions == nil || m.VolumeOptions.DriverConfig == nil {
 		return mount.Driver{}
 	}
@@ -150,8 +151,8 @@ func mountDriver(m mount.Mount) mount.Driver {
 	return *m.VolumeOptions.DriverConfig
 }
 
-// mountsOtherFiles reports whether a local volume with these options mounts another file system.
-func mountsOtherFiles(options map[string]string) bool {
+// MountsOtherFiles reports whether a local volume with these options mounts another file system.
+func MountsOtherFiles(options map[string]string) bool {
 	return len(options) > 0 && options["size"] == ""
 }
 
@@ -252,7 +253,7 @@ func (p *volumePlan) take(at place, uses []Use, move bool) {
 
 	p.volumes = append(p.volumes, v)
 	node, pair := p.nodes[at.node], p.pairAt(at)
-	wantsOptions := func(u Use) bool { return mountsOtherFiles(mountDriver(u.Mount).Options) }
+	wantsOptions := func(u Use) bool { return MountsOtherFiles(MountDriver(u.Mount).Options) }
 	switch {
 	case pair.Docker.Err != "":
 		p.refuse(at.name, "cannot be read on %s: %s", at.node, pair.Docker.Err)

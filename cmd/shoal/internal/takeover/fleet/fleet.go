@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"slices"
 
@@ -67,8 +68,8 @@ type Node struct {
 	Addr string
 	// Shoal and Docker are the Engine APIs of this machine.
 	Shoal, Docker client.APIClient
-	// Transport carries the calls of an [Op].
-	Transport Transport
+	// Transport carries the calls of an [Op]. In tests, httppipe.NewTransport leads to a [Host].
+	Transport http.RoundTripper
 
 	close func(context.Context)
 }
@@ -106,15 +107,6 @@ func (n *Node) API(side Side) client.APIClient {
 	}
 
 	return n.Shoal
-}
-
-// NodeID returns the machine's ID in the swarm of a side.
-func (n *Node) NodeID(side Side) string {
-	if side == Docker {
-		return n.DockerID
-	}
-
-	return n.ID
 }
 
 // API returns the API of a manager of a side. Docker's needs a [Fleet.DockerManager].

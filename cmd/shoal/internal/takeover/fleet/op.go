@@ -22,9 +22,6 @@ const (
 // Op names something that a node does on request. Both messages travel as JSON, and only through memory.
 type Op[In, Out any] string
 
-// Transport carries calls to a node. In tests, httppipe.NewTransport leads to a [Host].
-type Transport = http.RoundTripper
-
 // Call has a node do the operation. It does not retry, and only ctx limits its time.
 func (op Op[In, Out]) Call(ctx context.Context, n *Node, in In) (out Out, err error) {
 	body, err := json.Marshal(in)
