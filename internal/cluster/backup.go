@@ -336,12 +336,12 @@ func CheckBackupPlaceName(name string) error {
 	return nil
 }
 
-// setBackup parses "PLACE [SCHEDULE]".
 // DeclinesBackups reports whether a volume's labels say that it is to have no backups.
 func DeclinesBackups(labels map[string]string) bool {
 	return strings.EqualFold(labels[LabelBackup], noBackupPlace)
 }
 
+// setBackup parses "PLACE [SCHEDULE]".
 func setBackup(s *VolumeSettings, value string) error {
 	words := strings.Fields(value)
 	if len(words) == 0 || strings.EqualFold(value, noBackupPlace) {

@@ -105,11 +105,6 @@ type ClosedRouter struct {
 	Service, Router, Balancer, Definer string
 }
 
-// IsOwn reports whether a service that defines the load balancer is one that the router, which is in stack, may use.
-func (c ClosedRouter) IsOwn(stack, definer, definersStack string) bool {
-	return definer == c.Definer || definer == c.Service || (stack != "" && definersStack == stack)
-}
-
 // Certificate holds the certificate of one host name, which is its ID, and the progress of the next order. It has no
 // state part.
 type Certificate struct {

@@ -1,8 +1,6 @@
 package cluster
 
 import (
-	"strconv"
-
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster/httproute"
@@ -24,11 +22,6 @@ func (s *Service) AccessLogMode(edge httproute.LogMode) httproute.LogMode {
 }
 
 func validateLogLabels(s *swarm.ServiceSpec) error {
-	v, ok := s.Labels[LabelKeepLogs]
-	if _, err := strconv.ParseBool(v); ok && err != nil {
-		return invalidArgument("invalid value %q of label %s: must be true or false", v, LabelKeepLogs)
-	}
-
 	mode, ok := s.Labels[LabelAccessLog]
 	if ok && !httproute.LogMode(mode).IsValid() {
 		return invalidArgument("invalid value %q of label %s: must be all, errors or off", mode, LabelAccessLog)

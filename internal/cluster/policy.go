@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -91,8 +90,8 @@ func (s *PolicySpec) ListsHost(host string) bool {
 // ListsPort reports whether Ports has the port.
 func (s *PolicySpec) ListsPort(port uint32) bool {
 	return slices.ContainsFunc(s.Ports, func(entry string) bool {
-		first, last, ok := parsePortSpan(entry)
-		return ok && first <= port && port <= last
+		span, ok := reach.ParsePortRange(entry)
+		return ok && span.First <= port && port <= span.Last
 	})
 }
 
@@ -169,10 +168,7 @@ func normalizeEntries(kind string, entries []string, normalize func(string) (str
 
 func normalizeConstraint(text string) (string, error) {
 	c, err := ParseConstraint(text)
-	if c.Not {
-		return c.Key + "!=" + c.Value, err
-	}
-	return c.Key + "==" + c.Value, err
+	return c.Expression(), err
 }
 
 var policyHost = regexp.MustCompile(`^(\*\.)?[a-z0-9_-]+(\.[a-z0-9_-]+)*$`)
@@ -186,21 +182,10 @@ func normalizeHostPattern(text string) (string, error) {
 }
 
 func normalizePortSpan(text string) (string, error) {
-	if _, _, ok := parsePortSpan(text); !ok && text != PolicyNone {
+	if span, ok := reach.ParsePortRange(text); (!ok || span.Protocol != "") && text != PolicyNone {
 		return "", fmt.Errorf("give a number from 1 to 65535, a range such as 8000-8099, or %s", PolicyNone)
 	}
 	return text, nil
-}
-
-func parsePortSpan(text string) (first, last uint32, ok bool) {
-	from, to, isRange := strings.Cut(text, "-")
-	if !isRange {
-		to = from
-	}
-
-	low, errLow := strconv.ParseUint(from, 10, 16)
-	high, errHigh := strconv.ParseUint(to, 10, 16)
-	return uint32(low), uint32(high), errLow == nil && errHigh == nil && 0 < low && low <= high
 }
 
 func normalizePolicyEgress(text string) (string, error) {

@@ -139,12 +139,6 @@ func parsePublishAddresses(label, list string) ([]netip.Prefix, error) {
 }
 
 func validatePublishing(s *swarm.ServiceSpec) error {
-	if v, ok := s.Labels[LabelBalancer]; ok {
-		if _, err := strconv.ParseBool(v); err != nil {
-			return invalidArgument("invalid value %q of label %s: must be true or false", v, LabelBalancer)
-		}
-	}
-
 	publishing, err := PortPublishingOf(s.Labels)
 	if err != nil {
 		return err

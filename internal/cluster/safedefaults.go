@@ -50,12 +50,6 @@ func ReadyTimeout(serviceLabels map[string]string) time.Duration {
 }
 
 func validateReadyLabels(s *swarm.ServiceSpec) error {
-	if value, ok := s.Labels[LabelReadyPort]; ok {
-		if _, err := strconv.ParseBool(value); err != nil {
-			return invalidArgument("invalid value %q of label %s: must be true or false", value, LabelReadyPort)
-		}
-	}
-
 	if value, ok := s.Labels[LabelReadyTimeout]; ok {
 		timeout, err := timespec.Duration(value)
 		if err != nil || timeout < minReadyTimeout || timeout > maxReadyTimeout {

@@ -7,6 +7,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/containerd/errdefs"
@@ -39,13 +40,24 @@ func ValidateServiceSpec(spec swarm.ServiceSpec) error {
 		validateSchedule, validateRebalance, validateAutoscale, validateDependencies, validatePublishing,
 		validateSites, validateDNSNames, validateAlertLabel, validateHooks, validateGPUs, validateTagCheck,
 		validateCanaries, validateEgress, validateTogether, validateFixedAddresses,
-		validateReadyLabels, validateSleepLabel, validateSignIn, validateRunOptions,
+		validateSwitches, validateReadyLabels, validateSleepLabel, validateSignIn, validateRunOptions,
 	} {
 		if err := check(&spec); err != nil {
 			return err
 		}
 	}
 
+	return nil
+}
+
+// validateSwitches checks the labels that are true or false.
+func validateSwitches(s *swarm.ServiceSpec) error {
+	for _, label := range []string{LabelKeepLogs, LabelBalancer, LabelReadyPort} {
+		v, ok := s.Labels[label]
+		if _, err := strconv.ParseBool(v); ok && err != nil {
+			return invalidArgument("invalid value %q of label %s: must be true or false", v, label)
+		}
+	}
 	return nil
 }
 

@@ -92,12 +92,6 @@ func (s *Server) fetchBackups(ctx context.Context, r view.Reader) (*shoalapi.Bac
 		return nil, errdefs.ErrPermissionDenied.WithMessage("listing the swarm's backups requires the admin role")
 	}
 
-	body, err := s.engine().open(ctx, http.MethodGet, shoalapi.PathBackupStatus, nil, http.Header{})
-	if err != nil {
-		return nil, err
-	}
-	defer body.Close()
-
 	status := &shoalapi.BackupStatus{}
-	return status, json.NewDecoder(body).Decode(status)
+	return status, s.engine().do(ctx, http.MethodGet, shoalapi.PathBackupStatus, nil, status)
 }
