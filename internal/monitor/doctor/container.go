@@ -52,14 +52,7 @@ func (h *Host) TryContainer(ctx context.Context, t ContainerTrial) []Finding {
 	defer cancel()
 
 	_ = t.cleanUp(ctx) // whatever stays makes the trial fail
-	began := time.Now()
 	findings := t.tryRuntimes(ctx)
-	if findings[0].Level != OK {
-		if denials := h.selinuxDenials(context.WithoutCancel(ctx), began); denials != "" {
-			findings[0].Found += "; " + denials
-		}
-	}
-
 	if err := t.cleanUp(ctx); err != nil {
 		remedy := fmt.Sprintf("shoal rm --force %s; shoal rmi %[1]s", t.Name)
 		findings = append(findings, finding(CheckContainer, Warning, remedy, "cleaning up: %s", err)...)

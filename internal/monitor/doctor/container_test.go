@@ -127,17 +127,6 @@ func TestFallbacksToRuncAreListed(t *testing.T) {
 	wantFinding(t, healthyHost().Examine(t.Context(), facts).Findings, "crun", OK, "to runc for web: a tmpfs mount")
 }
 
-func TestFailedContainerQuotesSELinux(t *testing.T) {
-	h := healthyHost()
-	h.putFile("sys/fs/selinux/enforce", "1")
-	h.stubCommand("dmesg ", `audit(9999999999.1:1): avc:  denied  { entrypoint } for pid=1 comm="shoal-runc" `+
-		`scontext=system_u:system_r:init_t:s0 tcontext=system_u:object_r:bin_t:s0 tclass=file permissive=0`, nil)
-
-	e := &fakeEngine{info: `{"DefaultRuntime": "refuses"}`, onStart: func() {}}
-	findings := h.TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})
-	wantFinding(t, findings, CheckContainer, Failure, "create failed; SELinux denied shoal-runc")
-}
-
 func TestContainerThatStaysIsNamed(t *testing.T) {
 	e := &fakeEngine{info: `{"DefaultRuntime": "sticks"}`, onStart: func() {}}
 	findings := healthyHost().TryContainer(t.Context(), ContainerTrial{Name: "t", Engine: e})

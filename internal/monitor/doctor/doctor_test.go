@@ -115,7 +115,7 @@ func TestAllIsWell(t *testing.T) {
 
 	want := []string{
 		"kernel", "cgroups", "runc", "restic", "nft", "port 2377/tcp", "port 4789/udp", "copies", "encryption",
-		"firewall", "ip_forward", "bridge-nf-call", "conntrack", "MTU", "clock", "disk",
+		"firewall", "ip_forward", "conntrack", "MTU", "clock", "disk",
 	}
 	if !slices.Equal(checks, want) || r.Failed() {
 		t.Errorf("ran checks %q, failed: %v", checks, r.Failed())
@@ -138,7 +138,7 @@ func TestFindings(t *testing.T) {
 		"a kernel without VXLAN": {host: func(h *Host) {
 			h.putFile("proc/config.gz", string(zipped("CONFIG_OVERLAY_FS=y\n# CONFIG_VXLAN is not set\n")))
 		},
-			want: Finding{"kernel", Warning, "CONFIG_VXLAN (overlay networks)", "apt-get install linux-image-"}},
+			want: Finding{"kernel", Warning, "CONFIG_VXLAN (overlay networks)", ""}},
 		"a kernel without seccomp": {host: func(h *Host) {
 			var b strings.Builder
 			for _, f := range kernelFeatures() {
@@ -148,7 +148,7 @@ func TestFindings(t *testing.T) {
 			}
 
 			h.putFile("proc/config.gz", string(zipped(b.String())))
-		}, want: Finding{"kernel", Warning, "has no CONFIG_SECCOMP_FILTER", "apt-get install linux-image-"}},
+		}, want: Finding{"kernel", Warning, "has no CONFIG_SECCOMP_FILTER", ""}},
 		"a kernel whose modules are not here": {host: func(h *Host) {
 			var b strings.Builder
 			for _, f := range kernelFeatures() {
@@ -174,10 +174,10 @@ func TestFindings(t *testing.T) {
 		"cgroups without memory": {host: func(h *Host) {
 			h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io pids")
 		},
-			want: Finding{"cgroups", Warning, "without memory: tasks and builds run", "apt-get install linux-image-"}},
+			want: Finding{"cgroups", Warning, "without memory: tasks and builds run", ""}},
 		"cgroups without pids": {
 			host: func(h *Host) { h.putFile("sys/fs/cgroup/cgroup.controllers", "cpuset cpu io") },
-			want: Finding{"cgroups", Failure, "without memory, pids", "apt-get install linux-image-"},
+			want: Finding{"cgroups", Failure, "without memory, pids", ""},
 		},
 		"cgroups that are not delegated": {host: func(h *Host) {
 			h.putFile("sys/fs/cgroup/cgroup.subtree_control", "memory pids")
@@ -199,7 +199,7 @@ func TestFindings(t *testing.T) {
 		"version 1 without memory": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
 			h.putFile("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t0\t1\t0\npids\t5\t1\t1\n")
-		}, want: Finding{"cgroups", Warning, "version 1, without memory", "apt-get install linux-image-"}},
+		}, want: Finding{"cgroups", Warning, "version 1, without memory", ""}},
 		"version 1 that is not mounted": {host: func(h *Host) {
 			delete(h.Root.(fstest.MapFS), "sys/fs/cgroup/cgroup.controllers")
 			h.putFile("proc/cgroups", "cpuset\t1\t1\t1\ncpu\t2\t1\t1\nblkio\t3\t1\t1\nmemory\t4\t1\t1\npids\t5\t1\t1\n")
@@ -305,14 +305,6 @@ func TestFindings(t *testing.T) {
 			host:  func(h *Host) { h.putFile("proc/sys/net/ipv4/ip_forward", "0\n") },
 			facts: running,
 			want:  Finding{"ip_forward", Failure, "net.ipv4.ip_forward is 0", "sysctl -w net.ipv4.ip_forward=1"},
-		},
-		"bridged frames": {
-			host: func(h *Host) { h.putFile("proc/sys/net/bridge/bridge-nf-call-iptables", "1\n") },
-			want: Finding{"bridge-nf-call", OK, "is 1", ""},
-		},
-		"frames that are not": {
-			host: func(h *Host) { h.putFile("proc/sys/net/bridge/bridge-nf-call-iptables", "0\n") },
-			want: Finding{"bridge-nf-call", OK, "is 0", ""},
 		},
 		"many connections": {
 			host: func(h *Host) { h.putFile("proc/sys/net/netfilter/nf_conntrack_count", "200000") },

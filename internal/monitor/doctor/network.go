@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -102,30 +103,18 @@ func (h *Host) checkForwarding(_ context.Context, f *Facts) []Finding {
 	const name = "net.ipv4.ip_forward"
 	const remedy = "sysctl -w net.ipv4.ip_forward=1"
 
-	var all []Finding
 	switch v, ok := h.readFile("proc/sys/net/ipv4/ip_forward"); {
 	case v == "1":
-		all = okFinding("ip_forward", "%s is 1", name)
+		return okFinding("ip_forward", "%s is 1", name)
 	case ok && !f.Running:
-		all = okFinding("ip_forward", "%s is %s; shoald turns it on", name, v)
+		return okFinding("ip_forward", "%s is %s; shoald turns it on", name, v)
 	case ok:
-		all = finding("ip_forward", Failure, remedy, "%s is %s, though shoald turns it on: "+
+		return finding("ip_forward", Failure, remedy, "%s is %s, though shoald turns it on: "+
 			"containers reach nothing, and nothing reaches them. Something turns it off again", name, v)
 	default:
-		all = finding("ip_forward", Failure, remedy, "%s cannot be read", name)
+		return finding("ip_forward", Failure, remedy, "%s cannot be read", name)
 	}
 
-	const bridge = "net.bridge.bridge-nf-call-iptables"
-	switch v, ok := h.readFile("proc/sys/net/bridge/bridge-nf-call-iptables"); {
-	case !ok:
-		return append(all, okFinding("bridge-nf-call",
-			"br_netfilter is not loaded: frames between containers of a host are not filtered")...)
-	case v == "1":
-		return append(all, okFinding("bridge-nf-call", "%s is 1: frames between containers of a host "+
-			"pass its packet filter, where Shoal lets them through; see firewall", bridge)...)
-	default:
-		return append(all, okFinding("bridge-nf-call", "%s is %s", bridge, v)...)
-	}
 }
 
 // Usage thresholds for the conntrack table. Above the second, a burst of connections overflows it.
@@ -250,25 +239,13 @@ func (h *Host) checkMTU(_ context.Context, f *Facts) []Finding {
 // checkPeers probes the other nodes in parallel.
 func (h *Host) checkPeers(ctx context.Context, f *Facts) []Finding {
 	found := make([][]Finding, len(f.Peers))
-	done := make(chan struct{})
+	var wg sync.WaitGroup
 	for i, p := range f.Peers {
-		go func() {
-			defer func() { done <- struct{}{} }()
-
-			found[i] = h.checkPeer(ctx, p, f)
-		}()
+		wg.Go(func() { found[i] = h.checkPeer(ctx, p, f) })
 	}
+	wg.Wait()
 
-	var all []Finding
-	for range f.Peers {
-		<-done
-	}
-
-	for _, p := range found {
-		all = append(all, p...)
-	}
-
-	return all
+	return slices.Concat(found...)
 }
 
 func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
@@ -290,7 +267,7 @@ func (h *Host) checkPeer(ctx context.Context, peer string, f *Facts) []Finding {
 		case errors.Is(err, syscall.ECONNREFUSED):
 			reason = "refused: no manager listens there"
 			remedy = fmt.Sprintf("ssh %s shoal doctor", host)
-		case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), isTimeout(err):
+		case isTimeout(err):
 			reason = "no answer: a firewall drops the packets, or the host is down"
 		}
 

@@ -59,14 +59,13 @@ func isCarried(program string, c release.Carried) bool { return path.Base(progra
 // installRemedy is like kernelRemedy, for a program that is missing or broken.
 func (h *Host) installRemedy(program string, c release.Carried) (advice, command string) {
 	system := h.System()
-	isRHEL := system.Family == RHEL && system.ID != "fedora"
 	switch {
 	case isCarried(program, c):
 		return "; install Shoal again, with a client unpacked on this machine", "shoal setup --force"
 	case program != string(c):
 		return `; check "runtime" in daemon.json`, ""
-	case system.Family == "", isRHEL && c == release.Restic, isRHEL && system.ID != "amzn" && !system.isBefore(10):
-		return "; install a release of Shoal, which carries " + c.FileName(), "" // the distribution has no package
+	case system.Family == "", system.Family == RHEL: // the distribution may have no package
+		return "; install it, or a release of Shoal, which carries " + c.FileName(), ""
 	}
 
 	return "", system.InstallCommand(string(c))

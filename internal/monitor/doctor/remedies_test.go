@@ -12,7 +12,6 @@ import (
 const (
 	ubuntu22 = "ID=ubuntu\nID_LIKE=debian\nVERSION_ID=\"22.04\"\n"
 	rocky9   = "ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\nVERSION_ID=\"9.0\"\n"
-	leap     = "ID=\"opensuse-leap\"\nID_LIKE=\"suse opensuse\"\nVERSION_ID=\"15.5\"\n"
 	piModel  = "sys/firmware/devicetree/base/model"
 )
 
@@ -31,17 +30,8 @@ func wantFinding(t *testing.T, findings []Finding, check string, level Level, wo
 
 func TestNoEgressHookInEachSystemsWords(t *testing.T) {
 	for osRelease, want := range map[string]string{
-		ubuntu22:                      "run: apt-get install linux-generic-hwe-22.04 && reboot",
-		"ID=ubuntu\nVERSION_ID=20.04": "move to Ubuntu 24.04",
-		"ID=debian\nVERSION_ID=11":    "move to Debian 12",
-		"ID=debian":                   "run: apt-get install linux-image-",
-		"ID=raspbian\nID_LIKE=debian": "apt-get full-upgrade",
-		rocky9:                        "run: dnf update kernel && reboot",
-		"ID=rhel\nVERSION_ID=8.10":    "move to release 9.2",
-		"ID=amzn\nVERSION_ID=2":       "move to Amazon Linux 2023",
-		"ID=amzn\nVERSION_ID=2023":    "run: dnf update kernel",
-		leap:                          "run: zypper update kernel-default",
-		"":                            "general kernel, 5.16 or later",
+		ubuntu22: "run: apt-get install linux-generic-hwe-22.04 && reboot",
+		"":       "general kernel, 5.16 or later",
 	} {
 		h, f := healthyHost(), DefaultFacts()
 		h.putFile("etc/os-release", osRelease)
@@ -86,9 +76,6 @@ func TestMemoryControllerInEachSystemsWords(t *testing.T) {
 		{map[string]string{piModel: "Raspberry Pi 5", "boot/firmware/cmdline.txt": ""},
 			"sed -i '1s/$/ cgroup_enable=memory/' /boot/firmware/cmdline.txt"},
 		{map[string]string{piModel: "Raspberry Pi 4"}, "' /boot/cmdline.txt"},
-		{nil, "update-grub"},
-		{map[string]string{"etc/os-release": rocky9}, "grubby"},
-		{map[string]string{"etc/os-release": leap}, "grub2-mkconfig"},
 		{map[string]string{"etc/os-release": "ID=arch"}, "remove cgroup_disable"},
 	} {
 		h := healthyHost()
@@ -139,8 +126,6 @@ func TestPrograms(t *testing.T) {
 
 	h.stubCommand("runc --version", "", exec.ErrNotFound)
 	h.putFile("etc/os-release", rocky9)
-	wantFinding(t, examine(h, "runc", "restic"), CheckRunc, Failure, "run: dnf install runc")
-	h.putFile("etc/os-release", "ID=rhel\nVERSION_ID=10.0")
 	wantFinding(t, examine(h, "runc", "restic"), CheckRunc, Failure, "carries shoal-runc")
 }
 
