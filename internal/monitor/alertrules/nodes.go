@@ -129,7 +129,7 @@ func nodeDisk(w *World, n *cluster.Node) Verdict {
 		return unknown()
 	case lacksInodes:
 		return problem("has used %.0f %% of its disk's inodes", 100*limits.Inodes).because(hint())
-	case limits != nil && limits.Disk > maxDiskShare:
+	case limits.Disk > maxDiskShare:
 		return problem("has used %.0f %% of its disk", 100*limits.Disk).because(hint())
 	}
 	return fine("has a writable disk with room again")

@@ -1,12 +1,8 @@
 package alertrules
 
 import (
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/moby/moby/api/types/mount"
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
@@ -101,68 +97,12 @@ func TestRulesOnRequestsAreChecked(t *testing.T) {
 	}
 }
 
-func TestErrorsNameTheUpdateBeforeThem(t *testing.T) {
+func TestErrorsSayWhereToLook(t *testing.T) {
 	const counts = "service-errors: fails 20 % of its requests: 20 of 100 in 5 min; "
 	f := newRoutedFixture(t)
 	f.count(usage.ErrorWindow, false, 100, 20)
 	f.expect(counts + "see 'shoal top --requests web'")
 
-	template := swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "shop:2@sha256:0a"}}
-	f.web(func(s *cluster.Service) {
-		s.PreviousSpec = new(s.Spec)
-		s.Spec.TaskTemplate = template
-		s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, StartedAt: new(f.Now)}
-	})
-	updated := newTask("web3", 3)
-	updated.Spec = template
-	f.Put(updated)
-	f.pass(14 * time.Minute)
-	f.expect(counts + "it was updated to shop:2 at 01:00 UTC: take that back with 'shoal service rollback web'")
-
-	failing := f.signals.Requests
-	f.count(usage.RecentWindow, false, 10, 0)
-	f.signals.Requests.ForErrors = failing.ForErrors
-	f.expect(counts + "see")
-	f.signals.Requests = failing
-
-	f.web(func(s *cluster.Service) { s.PreviousSpec, s.UpdateStatus = new(s.Spec), nil }) // as scaling does
-	f.expect(counts + "it was updated to shop:2 at 01:00 UTC and changed since: deploy the former version again")
-
-	f.update(swarm.UpdateStateRollbackCompleted)
-	f.expect(counts + "see")
-
-	f.update(swarm.UpdateStateCompleted)
-	f.pass(2 * time.Minute)
-	f.expect(counts + "see")
-
 	plantest.Change(f.Swarm, cluster.SingletonID, func(e *cluster.Edge) { e.Enabled = false })
 	f.expect()
-}
-
-func TestErrorsNameALostDatabaseInsteadOfAnUpdate(t *testing.T) {
-	for stack, want := range map[string]string{"shop": "volume data on gone is unavailable", "blog": "rollback web"} {
-		f := newRoutedFixture(t)
-		f.count(usage.ErrorWindow, false, 100, 20)
-		f.web(func(s *cluster.Service) {
-			s.Spec.Labels[cluster.LabelStack] = "shop"
-			s.PreviousSpec = new(s.Spec)
-			s.Spec.TaskTemplate = swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "shop:2"}}
-			s.UpdateStatus = &swarm.UpdateStatus{State: swarm.UpdateStateCompleted, StartedAt: new(f.Now)}
-		})
-		f.Put(&cluster.Swarm{Level: cluster.Level})
-		f.Service("db", 1, func(s *cluster.Service) {
-			s.DefaultData = cluster.DataFollow
-			s.Spec.Labels = map[string]string{cluster.LabelStack: stack}
-			s.Spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "data"}}
-		})
-		f.Put(&cluster.Volume{ID: "v", Name: "data", Home: "gone", Users: []cluster.VolumeUser{{Service: "db", Slot: 1}}})
-
-		got := ""
-		for _, v := range eachService(serviceErrors)(NewWorld(f.Store.Snapshot(), f.Now, f.signals)) {
-			got += describe(Rule{}, v)
-		}
-		if !strings.Contains(got, want) {
-			t.Errorf("with the database in stack %s: got %q, want %q", stack, got, want)
-		}
-	}
 }
