@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/containerd/errdefs"
@@ -72,12 +73,7 @@ func (n *localNode) Autoscale(ctx context.Context, ref string) (*shoalapi.Servic
 		return out, err
 	}
 
-	for _, reason := range m.PlannerReasons() {
-		if reason.Planner == (autoscale.Planner{}).Name() && string(reason.Key) == out.ServiceID {
-			out.Why = reason.Text
-		}
-	}
-
+	out.Why = cmp.Or(m.PlannerReason(autoscale.Planner{}.Name(), reconcile.Key(out.ServiceID)), out.Why)
 	return out, nil
 }
 

@@ -119,8 +119,8 @@ func TestServiceOverTheLimitKeepsItsTasks(t *testing.T) {
 	plantest.Change(s, "web", func(v *cluster.Service) { *v.Spec.Mode.Replicated.Replicas = 1e6 })
 
 	plan := service.Planner{}.Plan(s.Store.Snapshot(), "web", s.Env())
-	if len(plan.Groups) != 0 || len(plan.Reasons) != 1 || plan.ReplanAt.IsZero() {
-		t.Fatalf("%d groups, reasons %q, replanned at %v", len(plan.Groups), plan.Reasons, plan.ReplanAt)
+	if len(plan.Groups) != 0 || plan.ReplanAt.IsZero() {
+		t.Fatalf("%d groups, replanned at %v", len(plan.Groups), plan.ReplanAt)
 	}
 
 	// With a higher limit it grows, by a part in each round.

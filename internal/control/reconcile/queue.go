@@ -57,9 +57,6 @@ func (q *queue) takeReady(now time.Time) []Key {
 	return keys
 }
 
-// setTimer schedules the key for replanning. The zero time cancels the timer.
-func (q *queue) setTimer(k Key, at time.Time) { q.timers.set(k, at) }
-
 // recordOutcome marks the key dirty again if any of its groups failed. It backs off exponentially while none commit.
 func (q *queue) recordOutcome(k Key, committed, failed int, now time.Time) {
 	if failed == 0 || committed > 0 {

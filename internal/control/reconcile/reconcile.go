@@ -119,6 +119,6 @@ type Plan struct {
 	ReplanAt time.Time
 	// ReplanAll makes every planner plan all its keys in the next round. It is for changes that their Keys ignore.
 	ReplanAll bool
-	// Reasons explains why desired changes could not be planned.
-	Reasons []string
+	// Reason explains the planner's latest decision to a user, who gets it from [Runner.Reason].
+	Reason string
 }

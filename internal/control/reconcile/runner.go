@@ -1,12 +1,10 @@
 package reconcile
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
@@ -56,7 +54,7 @@ type Runner struct {
 	outcomesMu sync.Mutex // guards the outcomes of a round while it commits
 
 	reasonsMu sync.Mutex
-	reasons   map[Reason][]string // texts by planner and key; Text is empty in the map's keys
+	reasons   map[plannerKey]string
 }
 
 type poke struct {
@@ -66,7 +64,7 @@ type poke struct {
 
 // NewRunner returns a runner. Drive it with [Runner.Run] or [Runner.Step].
 func NewRunner(c Config) *Runner {
-	r := &Runner{cfg: c, poked: make(chan struct{}, 1), reasons: map[Reason][]string{}}
+	r := &Runner{cfg: c, poked: make(chan struct{}, 1), reasons: map[plannerKey]string{}}
 	r.burst.gap = c.BurstGap
 	for _, p := range c.Planners {
 		r.queues = append(r.queues, newQueue(p))
@@ -147,14 +145,7 @@ func (r *Runner) waitToRetry(ctx context.Context, d time.Duration, err error) er
 	}
 
 	r.cfg.Log.Warn("cannot plan yet", "error", err)
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
+	return wait.Sleep(ctx, d)
 }
 
 // waitForWork sleeps until the store changes, Poke is called, or next, if not zero, is reached.
@@ -236,9 +227,9 @@ func (r *Runner) Step(ctx context.Context, now time.Time) (next time.Time, err e
 			r.progress.setPlanner(q.planner.Name(), key)
 			env.drafts = commits.tasks
 			p := planUnlessSealed(q.planner, snap, key, env)
-			q.setTimer(key, p.ReplanAt)
+			q.timers.set(key, p.ReplanAt)
 			replanAll = replanAll || p.ReplanAll
-			r.setReasons(q.planner.Name(), key, p.Reasons)
+			r.setReason(q.planner.Name(), key, p.Reason)
 			o := &outcome{queue: q, key: key}
 			outcomes = append(outcomes, o)
 			commits.add(o, p.Groups)
@@ -313,40 +304,28 @@ func (r *Runner) collectDirty(snap *store.Snapshot, events []store.Event) {
 	}
 }
 
-// Reason explains why a planner could not plan a desired change.
-type Reason struct {
-	Planner string
-	Key     Key
-	Text    string
+type plannerKey struct {
+	planner string
+	key     Key
 }
 
-func (r *Runner) setReasons(planner string, key Key, texts []string) {
+func (r *Runner) setReason(planner string, key Key, text string) {
 	r.reasonsMu.Lock()
 	defer r.reasonsMu.Unlock()
 
-	k := Reason{Planner: planner, Key: key}
-	if len(texts) == 0 {
+	k := plannerKey{planner, key}
+	if text == "" {
 		delete(r.reasons, k)
 		return
 	}
 
-	r.reasons[k] = texts
+	r.reasons[k] = text
 }
 
-// Reasons returns the reasons from the latest plan of every key, sorted. It is safe for concurrent use.
-func (r *Runner) Reasons() []Reason {
+// Reason returns the reason in a planner's latest plan of a key, or "". It is safe for concurrent use.
+func (r *Runner) Reason(planner string, key Key) string {
 	r.reasonsMu.Lock()
 	defer r.reasonsMu.Unlock()
 
-	var out []Reason
-	for k, texts := range r.reasons {
-		for _, t := range texts {
-			out = append(out, Reason{k.Planner, k.Key, t})
-		}
-	}
-
-	slices.SortFunc(out, func(a, b Reason) int {
-		return cmp.Or(cmp.Compare(a.Planner, b.Planner), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Text, b.Text))
-	})
-	return out
+	return r.reasons[plannerKey{planner, key}]
 }

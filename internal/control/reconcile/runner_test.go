@@ -116,9 +116,9 @@ func TestTimers(t *testing.T) {
 	f := &fakePlanner{plan: func(_ *store.Snapshot, _ reconcile.Key, n int) reconcile.Plan {
 		switch n {
 		case 1:
-			return reconcile.Plan{ReplanAt: at, Reasons: []string{"not yet"}}
+			return reconcile.Plan{ReplanAt: at, Reason: "not yet"}
 		case 2:
-			return reconcile.Plan{ReplanAt: at.Add(time.Hour), Reasons: []string{"still not"}}
+			return reconcile.Plan{ReplanAt: at.Add(time.Hour), Reason: "still not"}
 		}
 
 		return reconcile.Plan{}
@@ -129,7 +129,7 @@ func TestTimers(t *testing.T) {
 		t.Errorf("next %v, want %v", next, at)
 	}
 
-	if got := fmt.Sprint(r.Reasons()); got != "[{fake a not yet}]" {
+	if got := r.Reason("fake", "a"); got != "not yet" {
 		t.Error(got)
 	}
 
@@ -148,8 +148,8 @@ func TestTimers(t *testing.T) {
 	}
 
 	plantest.Change(s, "a", func(c *cluster.Claim) { c.Owner = "x" })
-	if next := step(t, r, at); !next.IsZero() || len(r.Reasons()) != 0 {
-		t.Errorf("a plan without a time clears the timer: next %v, %v", next, r.Reasons())
+	if next := step(t, r, at); !next.IsZero() || r.Reason("fake", "a") != "" {
+		t.Errorf("a plan without a time clears the timer: next %v, %v", next, r.Reason("fake", "a"))
 	}
 }
 

@@ -39,8 +39,6 @@ type Reader struct {
 	NodeTransport func(ctx context.Context, nodeID string) (http.RoundTripper, error)
 }
 
-func (r *Reader) now() time.Time { return time.Now().UTC() }
-
 // TaskLogs calls onOpen once, with whether the containers have a TTY, and then onLine for every log line of the
 // target's tasks, in timestamp order. It stops at the first error from onLine and returns it.
 //
@@ -253,7 +251,7 @@ func (m *merger) handleEvent(event sourceEvent) {
 		}
 
 		m.warned[s.task.NodeID] = time.Now()
-		warning := engine.LogLine{Stream: "stderr", Time: m.reader.now(), Line: []byte(event.warning)}
+		warning := engine.LogLine{Stream: "stderr", Time: time.Now().UTC(), Line: []byte(event.warning)}
 		s.pending = []TaskLine{s.taskLine(warning)}
 		heap.Push(&m.ready, s)
 	case len(event.lines) == 0: // the source has connected

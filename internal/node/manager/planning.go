@@ -193,13 +193,13 @@ func (m *Manager) issueCertificates(ctx context.Context) {
 	})
 }
 
-// PlannerReasons returns the planners' current explanations, or nil unless this manager is the leader.
-func (m *Manager) PlannerReasons() []reconcile.Reason {
+// PlannerReason returns a planner's current explanation for a key, or "" unless this manager is the leader.
+func (m *Manager) PlannerReason(planner string, key reconcile.Key) string {
 	if r := m.runner.Load(); r != nil {
-		return r.Reasons()
+		return r.Reason(planner, key)
 	}
 
-	return nil
+	return ""
 }
 
 // replanForNode wakes the planners that depend on a node's reports: its liveness, the tasks that wait for its

@@ -28,12 +28,7 @@ func planTasks(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 			continue
 		}
 
-		g, problem := a.allocateTask(t, env)
-		if problem != "" {
-			plan.Reasons = append(plan.Reasons, fmt.Sprintf("task %s: %s", t.ID, problem))
-		}
-
-		if len(g.Changes) > 0 {
+		if g := a.allocateTask(t, env); len(g.Changes) > 0 {
 			plan.Groups = append(plan.Groups, g)
 		}
 	}
@@ -49,8 +44,8 @@ type allocator struct {
 	freeSoon bool               // the last requested address is not available yet, but about to be
 }
 
-// allocateTask plans all of a task's addresses. If one is unavailable, it claims none and returns the problem.
-func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Group, problem string) {
+// allocateTask plans all of a task's addresses. If one is unavailable, it claims none and notes the problem.
+func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) store.Group {
 	a.freeSoon = false
 	c := cluster.ShallowCopy(t)
 	pending := swarm.TaskStatus{State: swarm.TaskStatePending, Message: "pending task scheduling", Timestamp: env.Now}
@@ -61,7 +56,7 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 	networks, problem := a.requiredNetworks(t)
 	if problem == "" && len(networks) == 0 {
 		c.Status = pending
-		return store.Group{Why: "needs no address", Changes: []store.Change{store.PutState(c)}}, ""
+		return store.Group{Why: "needs no address", Changes: []store.Change{store.PutState(c)}}
 	}
 
 	var claims []store.Change
@@ -85,19 +80,19 @@ func (a *allocator) allocateTask(t *cluster.Task, env reconcile.Env) (g store.Gr
 
 	if problem != "" {
 		if t.Status.Err == problem || a.freeSoon {
-			return store.Group{}, problem
+			return store.Group{}
 		}
 
 		c = cluster.ShallowCopy(t)
 		c.Status.Err, c.Status.Timestamp = problem, env.Now
-		return store.Group{Why: problem, Changes: []store.Change{store.PutState(c)}}, problem
+		return store.Group{Why: problem, Changes: []store.Change{store.PutState(c)}}
 	}
 
 	c.SetStatus(pending, env.Now)
 	return store.Group{
 		Why:     "gets address " + strings.Join(allocated, ", "),
 		Changes: append([]store.Change{store.PutBoth(c)}, claims...),
-	}, ""
+	}
 }
 
 // claimAddrs returns a task's addresses on one network, and the changes that claim them.
@@ -240,16 +235,6 @@ func joinPrefixes(pools []*pool) string {
 	return strings.Join(out, ", ")
 }
 
-// ingressPorts returns the ports that are published on the routing mesh.
-func ingressPorts(e *swarm.EndpointSpec) []swarm.PortConfig {
-	if e == nil {
-		return nil
-	}
-	return slices.DeleteFunc(slices.Clone(e.Ports), func(p swarm.PortConfig) bool {
-		return p.PublishMode == swarm.PortConfigPublishModeHost
-	})
-}
-
 // planNodes gives each node that lacks them the lowest free index and mesh address.
 func planNodes(snap *store.Snapshot) reconcile.Plan {
 	var plan reconcile.Plan
@@ -277,7 +262,6 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 			}
 
 			if index > 65535 {
-				plan.Reasons = append(plan.Reasons, fmt.Sprintf("node %s: all 65535 node numbers are in use", n.ID))
 				continue
 			}
 
@@ -300,10 +284,6 @@ func planNodes(snap *store.Snapshot) reconcile.Plan {
 					Owner:     n.ID,
 					OwnerName: n.Description.Hostname,
 				}))
-			} else {
-				plan.Reasons = append(plan.Reasons, fmt.Sprintf(
-					"node %s: could not find an available IP in subnet %s of network %s",
-					n.ID, p.prefix, ingress.Spec.Name))
 			}
 		}
 

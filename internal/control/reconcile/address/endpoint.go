@@ -37,7 +37,7 @@ func planService(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 		spec = *svc.Spec.EndpointSpec
 	}
 
-	var plan reconcile.Plan
+	retry := reconcile.Plan{ReplanAt: env.Now.Add(endpointRetryInterval)}
 
 	// A port that the spec names is not available to an entry that leaves the choice to the swarm.
 	named := portSet(spec.Ports)
@@ -78,9 +78,7 @@ func planService(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 
 		port, ok := findFreePort(snap, svc.ID, p, reserved)
 		if !ok {
-			plan.Reasons = append(plan.Reasons, fmt.Sprintf("service %s: no %s port between %d and %d is free",
-				svc.Spec.Name, p.Protocol, firstPort, lastPort))
-			break
+			return retry
 		}
 
 		p.PublishedPort = port
@@ -92,14 +90,12 @@ func planService(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 
 	vips, vipClaims, problems := allocateVIPs(snap, svc, spec.Mode)
 	claims = append(claims, vipClaims...)
-	plan.Reasons = append(plan.Reasons, problems...)
 
-	if len(plan.Reasons) > 0 {
-		plan.ReplanAt = env.Now.Add(endpointRetryInterval)
-		return plan
+	if len(problems) > 0 {
+		return retry
 	}
 	if samePorts(svc.Endpoint, spec, ports) && slices.Equal(svc.Endpoint.VirtualIPs, vips) {
-		return plan
+		return reconcile.Plan{}
 	}
 
 	c := svc.Clone().(*cluster.Service)
@@ -117,8 +113,7 @@ func planService(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 		}
 	}
 
-	plan.Groups = []store.Group{{Why: "service gets its endpoint", Changes: changes}}
-	return plan
+	return reconcile.Plan{Groups: []store.Group{{Why: "service gets its endpoint", Changes: changes}}}
 }
 
 // allocateVIPs returns one VIP per network and address family, keeping existing ones, and the claims for the new
@@ -136,7 +131,7 @@ func allocateVIPs(
 	}
 
 	networks := svc.NetworkIDs()
-	if ingress, ok := snap.IngressNetwork(); ok && len(ingressPorts(svc.Spec.EndpointSpec)) > 0 {
+	if ingress, ok := snap.IngressNetwork(); ok && svc.PublishesOnMesh() {
 		networks = append([]string{ingress.ID}, networks...)
 	}
 

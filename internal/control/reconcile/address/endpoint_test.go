@@ -59,7 +59,7 @@ func TestAServiceWithoutAVIPAsksAgain(t *testing.T) {
 	s.Service("first", 1, onNetworks("team"))
 	s.Service("second", 1, onNetworks("team"))
 
-	if _, reasons, again := s.Plan(address.Planner{}); len(reasons) != 1 || !again.After(s.Now) {
-		t.Errorf("got the reasons %q and a new plan at %v, want one reason and a time after %v", reasons, again, s.Now)
+	if _, _, again := s.Plan(address.Planner{}); !again.After(s.Now) {
+		t.Errorf("got a new plan at %v, want a time after %v", again, s.Now)
 	}
 }

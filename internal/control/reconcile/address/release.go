@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // planClaim releases a claim if it is unused.
@@ -180,9 +181,7 @@ func planDraining(snap *store.Snapshot, env reconcile.Env) reconcile.Plan {
 
 		deadline := t.UpdatedAt.Add(wait)
 		if wait > 0 && env.Now.Before(deadline) {
-			if plan.ReplanAt.IsZero() || deadline.Before(plan.ReplanAt) {
-				plan.ReplanAt = deadline
-			}
+			plan.ReplanAt = order.Earliest(plan.ReplanAt, deadline)
 
 			continue
 		}

@@ -15,16 +15,11 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
-const (
-	// rotationTimeout is how long a rotation waits for nodes that are not ready. A node that returns later has to
-	// rejoin. Docker instead keeps trusting the old root until such a node is removed.
-	rotationTimeout = 24 * time.Hour
-	// maxListedNodes limits how many outstanding nodes are named in the plan's reason.
-	maxListedNodes = 5
-)
+// rotationTimeout is how long a rotation waits for nodes that are not ready. A node that returns later has to
+// rejoin. Docker instead keeps trusting the old root until such a node is removed.
+const rotationTimeout = 24 * time.Hour
 
 // key is the planner's only key.
 const key reconcile.Key = "authority"
@@ -71,31 +66,18 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		return reconcile.Plan{}
 	}
 
-	timedOut := !env.Now.Before(a.Next.Began.Add(rotationTimeout))
-	var missing []string
+	deadline := a.Next.Began.Add(rotationTimeout)
 	abandoned := 0
 	for n := range store.List[*cluster.Node](snap) {
 		switch {
 		case n.HasCurrentIssuer(s): // already renewed
-		case n.Status.State == swarm.NodeStateReady || !timedOut:
-			name := n.Description.Hostname
-			if n.Status.State != swarm.NodeStateReady {
-				name += " (" + string(n.Status.State) + ")"
-			}
-
-			missing = append(missing, name)
+		case env.Now.Before(deadline):
+			return reconcile.Plan{ReplanAt: deadline}
+		case n.Status.State == swarm.NodeStateReady:
+			return reconcile.Plan{}
 		default:
 			abandoned++
 		}
-	}
-
-	if len(missing) > 0 {
-		p := reconcile.Plan{Reasons: []string{waitingReason(missing)}}
-		if !timedOut {
-			p.ReplanAt = a.Next.Began.Add(rotationTimeout)
-		}
-
-		return p
 	}
 
 	next := a.Clone().(*cluster.Authority)
@@ -105,9 +87,4 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 		Why:     fmt.Sprintf("every member has a certificate of the new root (%d timed out)", abandoned),
 		Changes: []store.Change{store.PutSpec(next), store.PutBoth(nextSwarm)},
 	}}}
-}
-
-func waitingReason(names []string) string {
-	return fmt.Sprintf("%d nodes have no certificate of the new root yet: %s",
-		len(names), text.ListSome(names, maxListedNodes))
 }

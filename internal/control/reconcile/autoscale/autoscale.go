@@ -75,7 +75,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 	cfg, err := cluster.AutoscaleOf(&old.Spec)
 	if err != nil { // not reached: package control rejects invalid settings
-		return reconcile.Plan{Reasons: []string{err.Error()}}
+		return reconcile.Plan{Reason: err.Error()}
 	}
 
 	s := old.Clone().(*cluster.Service)
@@ -91,9 +91,9 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 	switch in := intent.Of(snap, old, env.Now); {
 	case in.Reason.IsAboutSleep(): // the end of the sleep changes the service, and so brings a new plan
-		return reconcile.Plan{Reasons: []string{"its stack is asleep"}}
+		return reconcile.Plan{Reason: "its stack is asleep"}
 	case in.Effects().Autoscaler == intent.Pause:
-		return reconcile.Plan{Reasons: []string{"it is " + in.Effects().Word}, ReplanAt: env.Now.Add(syncPeriod)}
+		return reconcile.Plan{Reason: "it is " + in.Effects().Word, ReplanAt: env.Now.Add(syncPeriod)}
 	}
 
 	plan.ReplanAt = env.Now.Add(syncPeriod)
@@ -110,12 +110,12 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 	switch want, text, ok := recommendReplicas(snap, old, cfg, env); {
 	case !ok:
-		plan.Reasons = []string{text}
+		plan.Reason = text
 		plan.ReplanAt = env.Now.Add(noDataInterval)
 	default:
 		s.Scale.RecordWanted(want, env.Now, max(cfg.UpWindow, cfg.DownWindow))
 		next, limitNote := stabilize(s.Scale, cfg, current, want, env.Now)
-		plan.Reasons = []string{text + limitNote}
+		plan.Reason = text + limitNote
 		if env.Now.Before(s.Scale.ChangedAt.Add(syncPeriod)) {
 			plan.ReplanAt = s.Scale.ChangedAt.Add(syncPeriod)
 			break

@@ -20,6 +20,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -180,9 +181,7 @@ func (b *planBuilder) findStack(name string) stack {
 }
 
 func (b *planBuilder) replanAt(at time.Time) {
-	if b.plan.ReplanAt.IsZero() || at.Before(b.plan.ReplanAt) {
-		b.plan.ReplanAt = at
-	}
+	b.plan.ReplanAt = order.Earliest(b.plan.ReplanAt, at)
 }
 
 // change adds one group that edits the state of the services. edit gets a copy with its own [sleep.State], if any.

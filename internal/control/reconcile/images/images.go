@@ -16,6 +16,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // key is the only key, since one pass over the services finds the users of all images.
@@ -78,12 +79,6 @@ func usesSwarmImage(snap *store.Snapshot, t *swarm.TaskSpec) bool {
 
 // Plan returns the next change of every image.
 func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) (plan reconcile.Plan) {
-	replanAt := func(at time.Time) {
-		if !at.IsZero() && (plan.ReplanAt.IsZero() || at.Before(plan.ReplanAt)) {
-			plan.ReplanAt = at
-		}
-	}
-
 	users := snap.ImageUsers()
 	awaited := findAwaited(snap, users)
 	for old := range store.List[*cluster.Image](snap) {
@@ -106,10 +101,10 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) (p
 				plan.Groups = append(plan.Groups, deleteImage(snap, old))
 				continue
 			}
-			replanAt(expiry)
+			plan.ReplanAt = order.Earliest(plan.ReplanAt, expiry)
 		}
 
-		replanAt(placeCopies(snap, img, users[img.ID], env))
+		plan.ReplanAt = order.Earliest(plan.ReplanAt, placeCopies(snap, img, users[img.ID], env))
 		if why := describeChange(old, img); why != "" {
 			// Writing the holders too makes a report in between a conflict.
 			plan.Groups = append(plan.Groups, store.Group{

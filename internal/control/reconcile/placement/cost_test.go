@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"testing"
 
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
@@ -24,8 +26,14 @@ func TestAServiceCostsTheSameOnManyNodes(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		plan := placement.Planner{}.Plan(s.Store.Snapshot(), "", s.Env())
 		runtime.ReadMemStats(&after)
-		if len(plan.Groups) != 600 || len(plan.Reasons) > 0 {
-			t.Fatalf("got %d groups and the reasons %q, want 600 and none", len(plan.Groups), plan.Reasons)
+		if len(plan.Groups) != 600 {
+			t.Fatalf("got %d groups, want 600", len(plan.Groups))
+		}
+		s.Plan(placement.Planner{})
+		for task := range store.List[*cluster.Task](s.Store.Snapshot()) {
+			if task.NodeID == "" {
+				t.Fatalf("task %s has no node: %s", task.ID, task.Status.Err)
+			}
 		}
 
 		return after.TotalAlloc - before.TotalAlloc

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/control/policy"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/lib/order"
+	"shoal.dev/shoal/internal/monitor/status"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -148,12 +149,7 @@ func (pl *placer) completeReplacement(t *cluster.Task, predecessors []*cluster.T
 // isOfRollout reports whether the task is a replica of a service that is replacing its tasks.
 func isOfRollout(snap *store.Snapshot, t *cluster.Task) bool {
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
-	if !ok || svc.UpdateStatus == nil || svc.KeepsPrevious() || t.IsSide() {
-		return false
-	}
-
-	state := svc.UpdateStatus.State
-	return state == swarm.UpdateStateUpdating || state == swarm.UpdateStateRollbackStarted
+	return ok && status.IsUpdating(&svc.Service) && !svc.KeepsPrevious() && !t.IsSide()
 }
 
 // successorsFirst moves the tasks of rollouts to the front, and first those that have waited for another to stop. A

@@ -55,7 +55,7 @@ func SuggestMoves(snap *store.Snapshot, tasks []*cluster.Task, limit int, now ti
 		tasksByNode[from.ID] = tasksByNode[from.ID][1:]
 		out = append(out, Move{Task: t, To: to.Node})
 
-		pl.counts.addLeaving(from.ID)
+		pl.counts.leaving[from.ID]++
 		pl.adjustCount(from, -1)
 		pl.nodes.reserveTask(to.nodeInfo, t)
 		if len(pl.generic) > 0 {
@@ -80,7 +80,7 @@ func (pl *placer) adjustCount(cand *candidate, n int) {
 func (pl *placer) findMove(tasksByNode map[string][]*cluster.Task) (from, to *candidate) {
 	for _, src := range pl.fullestNodes(tasksByNode) {
 		// Tentatively take a task off src.
-		pl.counts.addLeaving(src.ID)
+		pl.counts.leaving[src.ID]++
 		pl.adjustCount(src, -1)
 
 		others := slices.DeleteFunc(slices.Clone(pl.candidates), func(cand *candidate) bool { return cand == src })
@@ -88,7 +88,7 @@ func (pl *placer) findMove(tasksByNode map[string][]*cluster.Task) (from, to *ca
 		better := best != nil && spreadsBetter(pl.sortKey(best), pl.sortKey(src))
 
 		pl.adjustCount(src, 1)
-		pl.counts.removeLeaving(src.ID)
+		pl.counts.leaving[src.ID]--
 		if better {
 			return src, best
 		}

@@ -44,9 +44,6 @@ type serviceCounts struct {
 	owners   map[int][]string // see ownersOf; nil until first use
 }
 
-func (c *serviceCounts) addLeaving(node string)    { c.leaving[node]++ }
-func (c *serviceCounts) removeLeaving(node string) { c.leaving[node]-- }
-
 // nodeInfo is a node and its free capacity.
 type nodeInfo struct {
 	*cluster.Node

@@ -178,7 +178,6 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 			problem = placerFor(t).rejectionMessage(t)
 		}
 
-		plan.Reasons = append(plan.Reasons, "task "+t.ID+": "+problem)
 		if t.Status.Err != problem {
 			c := cluster.ShallowCopy(t)
 			c.Status.Err, c.Status.Timestamp = problem, env.Now

@@ -54,7 +54,7 @@ func (pl *placer) reserveInPlaceOf(old *cluster.Task, cand *candidate, t *cluste
 
 	cand.shareRoom(t, old)
 	if old.WantsToRun() {
-		pl.counts.removeLeaving(cand.ID)
+		pl.counts.leaving[cand.ID]--
 	}
 	return granted
 }

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/verdict"
 )
 
@@ -165,16 +166,16 @@ func (s *Swarm) Tasks(service string) []*cluster.Task {
 }
 
 // Plan plans every key once and commits the result; a conflict fails the test. It returns the Why of each group, the
-// plans' Reasons, and the earliest time to replan.
+// plans' reasons, and the earliest time to replan.
 func (s *Swarm) Plan(p reconcile.Planner) (why, reasons []string, again time.Time) {
 	s.Helper()
 	snap := s.Store.Snapshot()
 	for _, k := range p.AllKeys(snap) {
 		plan := p.Plan(s.Store.Snapshot(), k, s.Env())
-		reasons = append(reasons, plan.Reasons...)
-		if !plan.ReplanAt.IsZero() && (again.IsZero() || plan.ReplanAt.Before(again)) {
-			again = plan.ReplanAt
+		if plan.Reason != "" {
+			reasons = append(reasons, plan.Reason)
 		}
+		again = order.Earliest(again, plan.ReplanAt)
 
 		if len(plan.Groups) == 0 {
 			continue

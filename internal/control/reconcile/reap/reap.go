@@ -25,10 +25,14 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // defaultHistory is Swarm's default for the number of terminated tasks kept per slot.
 const defaultHistory = 5
+
+// slotPrefix begins the ID of every slot claim.
+const slotPrefix = "slot/"
 
 // Planner deletes obsolete records. A key is a service ID, auditKey, sessionsKey, maintenanceKey or keptSecretsKey, or
 // has one of the prefixes nodePrefix, removedPrefix and versionPrefix.
@@ -68,7 +72,7 @@ func (p Planner) taskAndClaimKeys(snap *store.Snapshot, e store.Event) []reconci
 			return []reconcile.Key{reconcile.Key(e.ID)}
 		}
 
-		if rest, ok := strings.CutPrefix(e.ID, slotPrefix("")); ok && e.Old != nil && e.New != nil {
+		if rest, ok := strings.CutPrefix(e.ID, slotPrefix); ok && e.Old != nil && e.New != nil {
 			id, _, _ := strings.Cut(rest, "/")
 			return []reconcile.Key{reconcile.Key(id)}
 		}
@@ -122,8 +126,8 @@ func (Planner) AllKeys(snap *store.Snapshot) []reconcile.Key {
 		add(string(taskKey(t)))
 	}
 
-	for c := range store.ListPrefix[*cluster.Claim](snap, slotPrefix("")) {
-		id, _, _ := strings.Cut(strings.TrimPrefix(c.ID, slotPrefix("")), "/")
+	for c := range store.ListPrefix[*cluster.Claim](snap, slotPrefix) {
+		id, _, _ := strings.Cut(strings.TrimPrefix(c.ID, slotPrefix), "/")
 		add(id)
 	}
 
@@ -173,18 +177,9 @@ func planTombstone(snap *store.Snapshot, id string, env reconcile.Env) reconcile
 	}}}
 }
 
-// slotPrefix returns the ID prefix of a service's slot claims, or of all slot claims if serviceID is empty.
-func slotPrefix(serviceID string) string {
-	if serviceID == "" {
-		return "slot/"
-	}
-	return strings.TrimSuffix(cluster.ClaimSlot(serviceID, 0), "0") // also matches per-node slots
-}
-
 // isUpdating reports whether the service, which may be nil, is being updated or rolled back.
 func isUpdating(s *cluster.Service) bool {
-	return s != nil && s.UpdateStatus != nil &&
-		(s.UpdateStatus.State == swarm.UpdateStateUpdating || s.UpdateStatus.State == swarm.UpdateStateRollbackStarted)
+	return s != nil && status.IsUpdating(&s.Service)
 }
 
 // historyLimit returns how many terminated tasks to keep per slot. A negative value means all.
@@ -216,7 +211,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	if strings.HasPrefix(id, removedPrefix) {
 		return planTombstone(snap, id, env)
 	}
-	if file, ok := parseVersionKey(key); ok {
+	if file, ok := strings.CutPrefix(id, versionPrefix); ok {
 		return planVersion(snap, file, env)
 	}
 
@@ -249,7 +244,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 
 	r.reapSideTasks(id)
 
-	for c := range store.ListPrefix[*cluster.Claim](snap, slotPrefix(id)) {
+	for c := range store.ListPrefix[*cluster.Claim](snap, cluster.ClaimSlotPrefix(id)) {
 		if slots[c.ID] == nil {
 			r.addGroup("the slot has no task", store.Delete(c))
 		}

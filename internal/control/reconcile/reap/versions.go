@@ -2,7 +2,6 @@ package reap
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -239,9 +238,4 @@ func allVersionKeys(snap *store.Snapshot) []reconcile.Key {
 	}
 
 	return keys
-}
-
-// parseVersionKey returns the ID in a version key. ok is false for other keys.
-func parseVersionKey(k reconcile.Key) (id string, ok bool) {
-	return strings.CutPrefix(string(k), versionPrefix)
 }

@@ -88,9 +88,8 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	}
 
 	var plan reconcile.Plan
-	running, busy, blocker := surveyTasks(snap, svc)
-	if blocker != "" {
-		plan.Reasons = []string{"service " + svc.ID + " is not rebalanced: " + blocker}
+	running, busy, ok := surveyTasks(snap, svc)
+	if !ok {
 		return plan
 	}
 
@@ -157,11 +156,11 @@ func parallelism(svc *cluster.Service) uint64 {
 }
 
 // surveyTasks returns the running tasks that may move, and the number of slots whose task is missing or still
-// starting. If nothing may move yet, blocker gives the reason.
-func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, busy int, blocker string) {
+// starting. ok is false if nothing may move yet.
+func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster.Task, busy int, ok bool) {
 	st := svc.UpdateStatus
 	if st != nil && st.State != swarm.UpdateStateCompleted && st.State != swarm.UpdateStateRollbackCompleted {
-		return nil, 0, "its update is " + string(st.State)
+		return nil, 0, false
 	}
 
 	slots := map[int]bool{}
@@ -176,12 +175,12 @@ func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster
 
 		c, ok := store.Get[*cluster.Claim](snap, t.SlotClaim())
 		switch ownsSlot := ok && c.Owner == t.ID; {
-		case !t.MatchesService(svc):
-			return nil, 0, "it is about to be updated"
+		case !t.MatchesService(svc): // it is about to be updated
+			return nil, 0, false
 		case t.NodeID == "" || cluster.StateBefore(t.Status.State, swarm.TaskStateAssigned):
-			return nil, 0, "task " + t.ID + " waits for a node"
+			return nil, 0, false
 		case ownsSlot && t.Moving:
-			return nil, 0, "task " + t.ID + " is about to move"
+			return nil, 0, false
 		case !ownsSlot: // a stand-in; its replacement is counted instead
 		case t.Status.State != swarm.TaskStateRunning:
 			busy++
@@ -191,10 +190,10 @@ func surveyTasks(snap *store.Snapshot, svc *cluster.Service) (running []*cluster
 	}
 
 	if want := svc.Replicas(); uint64(len(slots)) < want {
-		return running, busy + int(min(want-uint64(len(slots)), 1<<31)), ""
+		return running, busy + int(min(want-uint64(len(slots)), 1<<31)), true
 	}
 
-	return running, busy, ""
+	return running, busy, true
 }
 
 // isMovable reports whether the restart policy allows replacing the task.

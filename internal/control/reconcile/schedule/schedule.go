@@ -87,7 +87,7 @@ func (Planner) Plan(snap *store.Snapshot, key reconcile.Key, env reconcile.Env) 
 	sched, err := cluster.ScheduleOf(&old.Spec)
 	switch {
 	case err != nil: // not reached: package control rejects invalid schedules
-		return reconcile.Plan{Reasons: []string{err.Error()}}
+		return reconcile.Plan{}
 	case sched == nil || old.JobStatus == nil:
 		b.svc.Schedule = nil
 		b.reason = "it has no schedule any more"
@@ -135,9 +135,7 @@ func (b *planBuilder) applySchedule(s *cluster.Schedule) {
 		b.status.Runs = b.status.Runs[n:]
 	}
 
-	if next := b.status.Next; !next.IsZero() && (b.out.ReplanAt.IsZero() || next.Before(b.out.ReplanAt)) {
-		b.out.ReplanAt = next
-	}
+	b.out.ReplanAt = order.Earliest(b.out.ReplanAt, b.status.Next)
 }
 
 // advanceTo marks all scheduled times through at as handled, and computes the next.

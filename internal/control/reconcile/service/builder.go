@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/stack/readiness"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -78,9 +79,7 @@ func (b *planBuilder) addGroup(reason string, changes ...store.Change) {
 
 // replanAt asks for the service to be planned again no later than at.
 func (b *planBuilder) replanAt(at time.Time) {
-	if b.plan.ReplanAt.IsZero() || at.Before(b.plan.ReplanAt) {
-		b.plan.ReplanAt = at
-	}
+	b.plan.ReplanAt = order.Earliest(b.plan.ReplanAt, at)
 }
 
 // removeTask sets the task's desired state to remove, which is final.

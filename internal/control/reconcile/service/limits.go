@@ -24,7 +24,6 @@ func (b *planBuilder) allowedNewSlots(missing uint64) uint64 {
 
 	nodes := store.List[*cluster.Node](b.snap)
 	if err := cluster.CheckTaskLimit(b.snap.Swarm(), nodes, &b.svc.Spec, b.svc.ConcurrentTasks()); err != nil {
-		b.plan.Reasons = append(b.plan.Reasons, err.Error())
 		b.replanAt(b.env.Now.Add(limitPollInterval))
 		return 0
 	}

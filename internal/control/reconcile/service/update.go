@@ -15,10 +15,6 @@ import (
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
-// defaultMonitorPeriod is Docker's default for UpdateConfig.Monitor, the time for which a new task's exit counts as a
-// failure of the update.
-const defaultMonitorPeriod = 5 * time.Second
-
 // rolloutConfig returns the service's UpdateConfig, or its RollbackConfig for a rollback, with defaults applied. For
 // the order, see startsFirst.
 func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
@@ -33,7 +29,7 @@ func (b *planBuilder) rolloutConfig() swarm.UpdateConfig {
 	}
 
 	if out.Monitor == 0 {
-		out.Monitor = defaultMonitorPeriod
+		out.Monitor = status.DefaultMonitorPeriod
 	}
 
 	if !b.isRollback() {

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -128,9 +129,7 @@ func (b *planBuilder) addGroup(why string, changes ...store.Change) {
 
 // replanAt asks for another plan no later than at.
 func (b *planBuilder) replanAt(at time.Time) {
-	if b.plan.ReplanAt.IsZero() || at.Before(b.plan.ReplanAt) {
-		b.plan.ReplanAt = at
-	}
+	b.plan.ReplanAt = order.Earliest(b.plan.ReplanAt, at)
 }
 
 // hasPassed reports whether the time has come, and otherwise asks for a plan then.
