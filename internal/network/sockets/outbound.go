@@ -1,14 +1,10 @@
 package sockets
 
 import (
-	"bufio"
-	"errors"
-	"fmt"
-	"io/fs"
 	"math"
 	"net/netip"
-	"os"
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -84,32 +80,12 @@ func listOutbound(pid int) (open []socket, _ error) {
 		return nil, err
 	}
 
-	for _, table := range []string{"tcp", "tcp6"} {
-		found, err := readOpenSockets(fmt.Sprintf("/proc/%d/net/%s", pid, table))
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel may have no IPv6
-			return nil, err
-		}
-		open = append(open, found...)
-	}
-
-	return slices.DeleteFunc(open, func(s socket) bool {
-		return slices.ContainsFunc(listeners, func(l netip.AddrPort) bool { return l.Port() == s.port })
-	}), nil
-}
-
-// readOpenSockets returns the sockets of a TCP table of /proc that are connected or connecting.
-func readOpenSockets(path string) (open []socket, _ error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		if s, ok := parseSocket(lines.Text()); ok && (s.state == tcpEstablished || s.state == tcpSYNSent) {
+	err = scanSockets(strconv.Itoa(pid), "tcp", func(s socket) bool {
+		isInbound := slices.ContainsFunc(listeners, func(l netip.AddrPort) bool { return l.Port() == s.port })
+		if !isInbound && (s.state == tcpEstablished || s.state == tcpSYNSent) {
 			open = append(open, s)
 		}
-	}
-	return open, lines.Err()
+		return true
+	})
+	return open, err
 }

@@ -2,6 +2,7 @@
 package sockets
 
 import (
+	"bufio"
 	"encoding/binary"
 	"encoding/hex"
 	"net/netip"
@@ -20,44 +21,30 @@ const (
 	udpUnconnected = "07"
 )
 
+// listeningStates holds the state in which a socket of each protocol accepts traffic.
+var listeningStates = map[string]string{"tcp": tcpListen, "udp": udpUnconnected}
+
 // Owner reports whether a port is bound in the calling thread's namespace, and names its owner as "process NAME
 // (PID)". The owner is "" if unknown, as for the kernel or a process in another PID namespace. An unspecified ip
 // matches any address of its family.
 func Owner(protocol string, ip netip.Addr, port uint16) (owner string, held bool) {
 	var inodes []string
-	for _, file := range []string{protocol, protocol + "6"} {
-		data, err := os.ReadFile("/proc/thread-self/net/" + file)
-		if err != nil {
-			continue
+	_ = scanSockets("thread-self", protocol, func(s socket) bool { // SCTP has no such table
+		if s.isBoundTo(protocol, ip, port) {
+			inodes = append(inodes, "socket:["+s.inode+"]")
 		}
-
-		for line := range strings.Lines(string(data)) {
-			if inode, ok := matchSocket(line, protocol, ip, port); ok {
-				inodes = append(inodes, "socket:["+inode+"]")
-			}
-		}
-	}
+		return true
+	})
 
 	if len(inodes) == 0 {
 		return "", false
 	}
 
-	fds, err := filepath.Glob("/proc/[0-9]*/fd/[0-9]*")
-	if err != nil {
-		return "", true
-	}
-
+	fds, _ := filepath.Glob("/proc/[0-9]*/fd/[0-9]*") // the pattern is valid
 	for _, fd := range fds {
-		to, err := os.Readlink(fd)
-		if err != nil {
-			continue // it was closed meanwhile
-		}
-
-		for _, inode := range inodes {
-			if to == inode {
-				dir := filepath.Dir(filepath.Dir(fd))
-				return describeProcess(readProcessName(dir), dir), true
-			}
+		if to, err := os.Readlink(fd); err == nil && slices.Contains(inodes, to) {
+			dir := filepath.Dir(filepath.Dir(fd))
+			return describeProcess(readProcessName(dir), dir), true
 		}
 	}
 
@@ -89,36 +76,54 @@ func ListBoundTo(addr netip.Addr) (ports []string) {
 
 // listListening returns the sockets that accept a protocol's traffic in the calling thread's namespace.
 func listListening(protocol string) (found []socket) {
-	for _, file := range []string{protocol, protocol + "6"} {
-		data, err := os.ReadFile("/proc/thread-self/net/" + file)
-		if err != nil {
-			continue
+	_ = scanSockets("thread-self", protocol, func(s socket) bool { // SCTP has no such table
+		if s.state == listeningStates[protocol] {
+			found = append(found, s)
 		}
-
-		for line := range strings.Lines(string(data)) {
-			s, ok := parseSocket(line)
-			if ok && (protocol == "tcp" && s.state == tcpListen || protocol == "udp" && s.state == udpUnconnected) {
-				found = append(found, s)
-			}
-		}
-	}
-
+		return true
+	})
 	return found
 }
 
-// matchSocket parses a line of /proc/net/{tcp,udp}{,6} and reports whether its socket is bound to ip and port.
-func matchSocket(line, protocol string, ip netip.Addr, port uint16) (inode string, ok bool) {
-	s, ok := parseSocket(line)
-	if !ok || s.port != port || protocol == "tcp" && s.state != tcpListen {
-		return "", false
+// scanSockets calls visit with the "tcp" or "udp" sockets in the network namespace of a process, which is named as in
+// /proc. If visit returns false, the rest of that address family is skipped. Each TCP table begins with its listeners.
+func scanSockets(process, protocol string, visit func(socket) bool) error {
+	// IPv6 comes first: its file is missing both on a kernel without it and after an exit, which IPv4 then reveals.
+	path := filepath.Join("/proc", process, "net", protocol)
+	if err := scanTable(path+"6", visit); err != nil && !os.IsNotExist(err) {
+		return err
+	}
+	return scanTable(path, visit)
+}
+
+func scanTable(path string, visit func(socket) bool) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+
+	lines := bufio.NewScanner(f)
+	for lines.Scan() {
+		if s, ok := parseSocket(lines.Text()); ok && !visit(s) {
+			break
+		}
+	}
+	return lines.Err()
+}
+
+// isBoundTo reports whether the socket holds a port at ip.
+func (s socket) isBoundTo(protocol string, ip netip.Addr, port uint16) bool {
+	if s.port != port || protocol == "tcp" && s.state != tcpListen {
+		return false
 	}
 
 	sameFamily := s.addr.Is4() == ip.Is4()
 	if s.addr.IsUnspecified() {
-		return s.inode, sameFamily || s.addr.Is6() // a socket on :: usually takes IPv4 too
+		return sameFamily || s.addr.Is6() // a socket on :: usually takes IPv4 too
 	}
 
-	return s.inode, s.addr == ip.WithZone("") || sameFamily && ip.IsUnspecified()
+	return s.addr == ip.WithZone("") || sameFamily && ip.IsUnspecified()
 }
 
 // socket is a line of /proc/net/{tcp,udp}{,6}. addr is the local address.

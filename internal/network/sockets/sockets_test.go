@@ -31,9 +31,10 @@ func TestSocketOn(t *testing.T) {
 		{"the heading", "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode", "tcp", "0.0.0.0", 9000, ""},
 		{"nothing", "", "tcp", "0.0.0.0", 9000, ""},
 	} {
-		inode, ok := matchSocket(tt.line, tt.protocol, netip.MustParseAddr(tt.ip), tt.port)
-		if ok != (tt.inode != "") || ok && inode != tt.inode {
-			t.Errorf("%s: %q, %v", tt.name, inode, ok)
+		s, ok := parseSocket(tt.line)
+		ok = ok && s.isBoundTo(tt.protocol, netip.MustParseAddr(tt.ip), tt.port)
+		if ok != (tt.inode != "") || ok && s.inode != tt.inode {
+			t.Errorf("%s: %q, %v", tt.name, s.inode, ok)
 		}
 	}
 }
