@@ -90,8 +90,6 @@ type JoinClient struct {
 	RootPEM []byte
 	// Manager identifies the manager.
 	Manager Peer
-	// LocalAddr is the connection's local address. Without NAT, it is the one that the manager sees.
-	LocalAddr net.Addr
 
 	transport *http.Transport
 	firstConn atomic.Pointer[net.Conn]
@@ -107,7 +105,6 @@ func JoinDial(ctx context.Context, dial Dialer, addr string, t pki.Token) (*Join
 		return nil, err
 	}
 
-	j.LocalAddr = conn.LocalAddr()
 	j.firstConn.Store(&conn) // serves the first request
 	j.transport = &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -39,7 +39,6 @@ type joinServer struct {
 	conns chan net.Conn
 	open  *connLimiter
 	srv   *http.Server
-	log   *slog.Logger
 }
 
 func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
@@ -50,7 +49,6 @@ func newJoinServer(h http.Handler, log *slog.Logger) *joinServer {
 	return &joinServer{
 		conns: make(chan net.Conn),
 		open:  newConnLimiter(),
-		log:   log,
 		srv: &http.Server{
 			Handler:        newJoinLimiter(http.MaxBytesHandler(h, maxJoinBodyBytes)),
 			ReadTimeout:    joinTimeout,
@@ -70,7 +68,7 @@ func (j *joinServer) run(ctx context.Context) {
 
 // serveConn hands a connection to the HTTP server.
 func (j *joinServer) serveConn(ctx context.Context, c net.Conn) error {
-	host := hostOf(c.RemoteAddr())
+	host := hostOf(c.RemoteAddr().String())
 	if !j.open.acquire(host) {
 		return errors.New("too many connections without a certificate")
 	}
@@ -139,10 +137,7 @@ func newJoinLimiter(next http.Handler) *joinLimiter {
 }
 
 func (l *joinLimiter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	host := r.RemoteAddr
-	if h, _, err := net.SplitHostPort(host); err == nil {
-		host = h
-	}
+	host := hostOf(r.RemoteAddr)
 
 	// Count the request as failed until it succeeds. Otherwise one address could use up the total limit with guessed
 	// tokens, or exceed its own limit with parallel requests.
@@ -259,10 +254,10 @@ func (l *connLimiter) release(host string) {
 	}
 }
 
-func hostOf(a net.Addr) string {
-	h, _, err := net.SplitHostPort(a.String())
+func hostOf(addr string) string {
+	h, _, err := net.SplitHostPort(addr)
 	if err != nil {
-		return a.String()
+		return addr
 	}
 	return h
 }

@@ -205,7 +205,7 @@ func TestJoining(t *testing.T) {
 	}
 	defer j.Close()
 
-	if !bytes.Equal(j.RootPEM, s.ca.Cert) || j.Manager.NodeID != "m1" || j.LocalAddr == nil {
+	if !bytes.Equal(j.RootPEM, s.ca.Cert) || j.Manager.NodeID != "m1" {
 		t.Errorf("got %+v", j)
 	}
 

@@ -4,20 +4,15 @@ import (
 	"context"
 	"errors"
 	"net"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // raftLayer is a raft.StreamLayer on the server's port.
 type raftLayer struct {
 	server   *Server
 	accepted chan net.Conn
-	done     chan struct{}
-	once     sync.Once
 	// ctx is canceled by Close, which closes all dialed connections. Otherwise Raft would keep waiting for responses
 	// from dead managers.
 	ctx    context.Context
@@ -57,21 +52,16 @@ func (r *raftLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-r.accepted:
 		return c, nil
-	case <-r.done:
+	case <-r.ctx.Done():
 		return nil, net.ErrClosed
 	}
 }
 
 // Close unblocks Accept and closes the dialed connections. The port stays open for the other protocols.
 func (r *raftLayer) Close() error {
-	r.once.Do(func() {
-		close(r.done)
-		r.cancel()
-	})
+	r.cancel()
 	return nil
 }
-
-func (r *raftLayer) isClosed() bool { return wait.IsClosed(r.done) }
 
 // Addr returns this manager's advertised address.
 func (r *raftLayer) Addr() net.Addr { return advertisedAddr(r.server.cfg.AdvertiseAddr) }
@@ -132,7 +122,7 @@ func (s *Server) acceptRaft(ctx context.Context, c *raftConn) error {
 		select {
 		case layer.accepted <- c:
 			return nil
-		case <-layer.done:
+		case <-layer.ctx.Done():
 		case <-ctx.Done():
 		}
 	}

@@ -145,7 +145,7 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 
 		backoff.Reset()
-		host := hostOf(c.RemoteAddr())
+		host := hostOf(c.RemoteAddr().String())
 		if !s.handshakes.acquire(host) {
 			_ = c.Close()
 			continue
@@ -402,8 +402,8 @@ func (s *Server) RaftLayer() raft.StreamLayer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.raft == nil || s.raft.isClosed() {
-		s.raft = &raftLayer{server: s, accepted: make(chan net.Conn), done: make(chan struct{})}
+	if s.raft == nil || s.raft.ctx.Err() != nil {
+		s.raft = &raftLayer{server: s, accepted: make(chan net.Conn)}
 		s.raft.ctx, s.raft.cancel = context.WithCancel(context.Background())
 	}
 	return s.raft

@@ -191,10 +191,6 @@ func (l *Link) closeWithCause(cause error) {
 		return
 	}
 
-	if cause == nil {
-		cause = errClosed
-	}
-
 	l.cancel(cause)
 	_ = l.conn.Close() // first, so that yamux cannot block on an unresponsive peer
 	_ = l.mux.Close()

@@ -15,7 +15,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"strconv"
 	"time"
 
@@ -58,13 +57,7 @@ func NewAuthority(now time.Time) (*cluster.Authority, error) {
 		return nil, fmt.Errorf("generating the swarm's root key: %w", err)
 	}
 
-	serial, err := newSerial()
-	if err != nil {
-		return nil, err
-	}
-
 	tmpl := &x509.Certificate{
-		SerialNumber:          serial,
 		Subject:               pkix.Name{CommonName: rootName},
 		NotBefore:             now.Add(-backdate),
 		NotAfter:              now.Add(rootValidity),
@@ -141,13 +134,8 @@ func Sign(a *cluster.Authority, csrPEM []byte, node Peer, validity time.Duration
 		return nil, err
 	}
 
-	serial, err := newSerial()
-	if err != nil {
-		return nil, err
-	}
-
 	notBefore := order.Latest(now.Add(-backdate), root.NotBefore)
-	notAfter := earlier(now.Add(validity), root.NotAfter)
+	notAfter := order.Earliest(now.Add(validity), root.NotAfter)
 	if a.Next != nil { // during a rotation, peers verify it against the old root
 		trusted, err := parseRoot(a.Cert)
 		if err != nil {
@@ -155,7 +143,7 @@ func Sign(a *cluster.Authority, csrPEM []byte, node Peer, validity time.Duration
 		}
 
 		notBefore = order.Latest(notBefore, trusted.NotBefore)
-		notAfter = earlier(notAfter, trusted.NotAfter)
+		notAfter = order.Earliest(notAfter, trusted.NotAfter)
 	}
 
 	if !notAfter.After(now) {
@@ -164,7 +152,6 @@ func Sign(a *cluster.Authority, csrPEM []byte, node Peer, validity time.Duration
 	}
 
 	tmpl := &x509.Certificate{
-		SerialNumber: serial,
 		Subject: pkix.Name{
 			CommonName:         node.NodeID,
 			OrganizationalUnit: []string{ou},
@@ -324,15 +311,6 @@ func encodeKey(key crypto.Signer) ([]byte, error) {
 
 func encodePEM(kind string, der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
-}
-
-// newSerial returns a random, positive serial number of up to 128 bits.
-func newSerial() (*big.Int, error) {
-	n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return nil, fmt.Errorf("generating a serial number: %w", err)
-	}
-	return n.Add(n, big.NewInt(1)), nil
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

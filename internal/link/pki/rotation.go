@@ -138,18 +138,12 @@ func crossSign(a *cluster.Authority, nextPEM []byte, now time.Time) ([]byte, err
 		return nil, err
 	}
 
-	serial, err := newSerial()
-	if err != nil {
-		return nil, err
-	}
-
 	tmpl := &x509.Certificate{
-		SerialNumber:          serial,
 		RawSubject:            next.RawSubject,
 		SubjectKeyId:          next.SubjectKeyId,
 		AuthorityKeyId:        root.SubjectKeyId,
 		NotBefore:             order.Latest(root.NotBefore, next.NotBefore),
-		NotAfter:              earlier(root.NotAfter, next.NotAfter),
+		NotAfter:              order.Earliest(root.NotAfter, next.NotAfter),
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 		MaxPathLenZero:        true,
@@ -311,11 +305,4 @@ func verificationTime(c *x509.Certificate, now time.Time) (at time.Time, ok bool
 func ValidAt(id *Identity, now time.Time) error {
 	_, err := VerifyPeer(id.chain, id.Roots, now)
 	return err
-}
-
-func earlier(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return a
-	}
-	return b
 }

@@ -34,9 +34,7 @@ type Token struct {
 // NewToken returns a join token for the root certificate, with a fresh secret.
 func NewToken(rootPEM []byte) string {
 	secret := make([]byte, secretBytes)
-	if _, err := rand.Read(secret); err != nil { // crypto/rand does not fail on Linux
-		panic("pki: no randomness: " + err.Error())
-	}
+	rand.Read(secret) // never returns an error
 
 	t := Token{Digest: sha256.Sum256(rootPEM), Secret: formatBase36(new(big.Int).SetBytes(secret), secretLength)}
 	return t.String()
