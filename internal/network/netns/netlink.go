@@ -72,9 +72,9 @@ func (h *Handle) RouteListFiltered(family int, filter *netlink.Route, fields uin
 	})
 }
 
-// RuleListFiltered returns the routing rules that match filter in the given fields.
-func (h *Handle) RuleListFiltered(family int, filter *netlink.Rule, fields uint64) ([]netlink.Rule, error) {
-	return RetryDump(func() ([]netlink.Rule, error) { return h.Handle.RuleListFiltered(family, filter, fields) })
+// RuleList returns the routing rules.
+func (h *Handle) RuleList(family int) ([]netlink.Rule, error) {
+	return RetryDump(func() ([]netlink.Rule, error) { return h.Handle.RuleList(family) })
 }
 
 // DeleteFlows deletes the conntrack entries that match filter and returns their number.
