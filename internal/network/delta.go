@@ -2,7 +2,6 @@ package network
 
 import (
 	"cmp"
-	"fmt"
 	"iter"
 	"maps"
 	"net/netip"
@@ -116,25 +115,6 @@ func (d *Delta) Apply(old *Ingress) *Ingress {
 	out.Endpoints = patchByKey(out.Endpoints, d.DropEndpoints, d.PutEndpoints, endpointAddr, netip.Addr.Compare)
 	out.Ports = patchPorts(out.Ports, d.Ports)
 	return out
-}
-
-// String returns a one-line summary for logs and tests.
-func (d *Delta) String() string {
-	switch {
-	case d == nil:
-		return "no change"
-	case d.Gone:
-		return "no routing mesh any more"
-	}
-
-	s := fmt.Sprintf("nodes +%d -%d, endpoints +%d -%d, ports %d",
-		len(d.PutNodes), len(d.DropNodes), len(d.PutEndpoints), len(d.DropEndpoints), len(d.Ports))
-	if h := d.Head; h != nil {
-		s = fmt.Sprintf("subnet %s, %s, VNI %d, port %d, encrypted: %v, ",
-			h.Subnet, h.Subnet6, h.VNI, h.Port, h.Encrypted) + s
-	}
-
-	return s
 }
 
 // Equal reports whether i and o are equal. Either may be nil.

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -321,7 +320,7 @@ func TestDeltaIsSmall(t *testing.T) {
 	}
 	d := Diff(mesh(100), mesh(99))
 	wire, err := store.Marshal(d)
-	if err != nil || len(wire) > 120 || !strings.Contains(d.String(), "endpoints +0 -1, ports 1") {
+	if err != nil || len(wire) > 120 || len(d.PutEndpoints) != 0 || len(d.DropEndpoints) != 1 || len(d.Ports) != 1 {
 		t.Errorf("the delta for one removed task has %d bytes: %v, %v", len(wire), d, err)
 	}
 }

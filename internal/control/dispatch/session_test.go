@@ -208,7 +208,7 @@ func TestMeshFollowsTheRecords(t *testing.T) {
 						}
 
 						if d := network.Diff(have, want); d != nil || want == nil {
-							t.Fatalf("step %d: the node's state differs from the store: %s", i, d)
+							t.Fatalf("step %d: the node's state differs from the store: %+v", i, d)
 						}
 					}
 				}

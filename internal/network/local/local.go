@@ -356,7 +356,7 @@ func splitPools(pools ...Pool) iter.Seq[netip.Prefix] {
 func Subnets(pools []Pool) iter.Seq[netip.Prefix] {
 	pools = slices.DeleteFunc(slices.Clone(pools), func(p Pool) bool { return p.Base.Addr().Is6() })
 	if len(pools) == 0 {
-		return defaultSubnets
+		pools = defaultPools
 	}
 
 	return splitPools(pools...)
@@ -376,19 +376,12 @@ func Subnets6(pools []Pool, host string) iter.Seq[netip.Prefix] {
 	return splitPools(Pool{Base: netip.PrefixFrom(netip.AddrFrom16(a), 48), Size: 64})
 }
 
-// defaultSubnets iterates over Docker's default subnets, except the one of docker0.
-func defaultSubnets(yield func(netip.Prefix) bool) {
-	for n := byte(18); n < 32; n++ {
-		if !yield(netip.PrefixFrom(netip.AddrFrom4([4]byte{172, n, 0, 0}), 16)) {
-			return
-		}
-	}
-
-	for n := 0; n < 256; n += 16 {
-		if !yield(netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 168, byte(n), 0}), 20)) {
-			return
-		}
-	}
+// defaultPools hold Docker's default subnets, except the one of docker0.
+var defaultPools = []Pool{
+	{netip.MustParsePrefix("172.18.0.0/15"), 16},
+	{netip.MustParsePrefix("172.20.0.0/14"), 16},
+	{netip.MustParsePrefix("172.24.0.0/13"), 16},
+	{netip.MustParsePrefix("192.168.0.0/16"), 20},
 }
 
 // Remove unregisters a network that is neither predefined nor in use.

@@ -26,7 +26,7 @@ import (
 // generatedNames matches, by type, the names that we give to host interfaces. They identify ours if the saved state is
 // lost.
 var generatedNames = map[string]*regexp.Regexp{
-	"veth":   regexp.MustCompile(`^shoal-[0-9a-f]{8}$`),
+	"veth":   bridgePortName,
 	"bridge": regexp.MustCompile(`^shoal-[0-9a-f]{9}$`),
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/dns"
 	"shoal.dev/shoal/internal/network/dnsprocess"
@@ -56,16 +57,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) dnsprocess.View {
 	view := dnsprocess.View{Links: map[string]string{}}
 	gateway := cmp.Or(sb.gatewayEndpoint(network.IPv4), sb.gatewayEndpoint(network.IPv6))
 	list := slices.Clone(sb.Endpoints)
-	slices.SortStableFunc(list, func(a, b *endpoint) int {
-		switch gateway {
-		case a:
-			return -1
-		case b:
-			return 1
-		}
-
-		return 0
-	})
+	slices.SortStableFunc(list, func(a, b *endpoint) int { return order.TrueFirst(a == gateway, b == gateway) })
 
 	for _, ep := range list {
 		if ep.net.HasDNS() {
@@ -74,9 +66,7 @@ func (set *sandboxSet) dnsView(sb *sandbox) dnsprocess.View {
 			view.Addrs = append(view.Addrs, addrsOf(ep)...)
 		}
 
-		for alias, to := range ep.Links {
-			view.Links[alias] = to
-		}
+		maps.Copy(view.Links, ep.Links)
 	}
 
 	view.LocalSuffix = set.previewOf(sb).HostSuffix

@@ -138,18 +138,13 @@ func checkUDPPortFree(port uint16) error {
 // waitUDPPortFree waits up to 300 ms for port. It is bound for a moment while another caller tests it, and after its
 // process has been told to end.
 func (k *Kernel) waitUDPPortFree(ctx context.Context, port uint16) (err error) {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-
 	for range 30 {
 		err = k.host.Do(func() error { return checkUDPPortFree(port) })
 		if err == nil {
 			return nil
 		}
 
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if wait.Sleep(ctx, 10*time.Millisecond) != nil {
 			return ctx.Err()
 		}
 	}

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,7 +124,7 @@ func Open(ctx context.Context, cfg Config) (_ *Kernel, err error) {
 		return nil, err
 	}
 
-	k.sandboxes, err = loadSandboxes(cfg, bridge, k.host, k.ipv6, k.nl, &k.segments)
+	k.sandboxes, err = loadSandboxes(cfg, bridge, k.host, k.families(), k.nl, &k.segments)
 	if err != nil {
 		return nil, err
 	}
@@ -160,29 +161,12 @@ func (k *Kernel) openHost(families ...int) (err error) {
 }
 
 func setDefaults(cfg *Config) {
-	if cfg.BridgeName == "" {
-		cfg.BridgeName = "shoal-gw"
-	}
-
-	if cfg.TunnelName == "" {
-		cfg.TunnelName = "shoal-vx"
-	}
-
-	if cfg.ResolvConf == "" {
-		cfg.ResolvConf = "/etc/resolv.conf"
-	}
-
-	if cfg.EncryptedPort == 0 {
-		cfg.EncryptedPort = DefaultEncryptedPort
-	}
-
-	if cfg.RepairInterval == 0 {
-		cfg.RepairInterval = 5 * time.Second
-	}
-
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
+	cfg.BridgeName = cmp.Or(cfg.BridgeName, "shoal-gw")
+	cfg.TunnelName = cmp.Or(cfg.TunnelName, "shoal-vx")
+	cfg.ResolvConf = cmp.Or(cfg.ResolvConf, "/etc/resolv.conf")
+	cfg.EncryptedPort = cmp.Or(cfg.EncryptedPort, DefaultEncryptedPort)
+	cfg.RepairInterval = cmp.Or(cfg.RepairInterval, 5*time.Second)
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 }
 
 // Connections returns the number of connections that the routing mesh has opened to each local task, by mesh address;

@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -73,7 +74,7 @@ type sandbox struct {
 type sandboxSet struct {
 	cfg      Config
 	host     *netns.Namespace
-	ipv6     bool // whether the host has IPv6
+	families []network.Family // that the host supports
 	nl       *netns.Handle
 	dns      *dnsprocess.Supervisor
 	segments *segmentSet
@@ -97,14 +98,14 @@ func loadSandboxes(
 	cfg Config,
 	subnets []netip.Prefix,
 	host *netns.Namespace,
-	ipv6 bool,
+	families []network.Family,
 	nl *netns.Handle,
 	segs *segmentSet,
 ) (*sandboxSet, error) {
 	set := &sandboxSet{
 		cfg:      cfg,
 		host:     host,
-		ipv6:     ipv6,
+		families: families,
 		nl:       nl,
 		segments: segs,
 		batcher:  vipBatcher{due: make(chan struct{}, 1)},
@@ -475,11 +476,7 @@ func (set *sandboxSet) all() []*sandbox {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 
-	out := make([]*sandbox, 0, len(set.byID))
-	for _, sb := range set.byID {
-		out = append(out, sb)
-	}
-	return out
+	return slices.Collect(maps.Values(set.byID))
 }
 
 // meshAddrs returns the sandbox's addresses on the routing mesh, IPv4 first.

@@ -205,7 +205,7 @@ func (set *sandboxSet) readHostLinks() (links hostLinks, err error) {
 		}
 	}
 
-	links.neighbors, err = permanentNeighbors(set.nl, links.index[set.cfg.BridgeName], set.families())
+	links.neighbors, err = permanentNeighbors(set.nl, links.index[set.cfg.BridgeName], set.families)
 	if err != nil {
 		return links, err
 	}

@@ -276,7 +276,7 @@ func (set *sandboxSet) removeMeshNeighbors(sb *sandbox) {
 		return
 	}
 
-	all, err := permanentNeighbors(set.nl, bridge.Attrs().Index, set.families())
+	all, err := permanentNeighbors(set.nl, bridge.Attrs().Index, set.families)
 	if err != nil {
 		return
 	}
@@ -286,14 +286,6 @@ func (set *sandboxSet) removeMeshNeighbors(sb *sandbox) {
 			_ = set.nl.NeighDel(want)
 		}
 	}
-}
-
-// families returns the address families that the host supports.
-func (set *sandboxSet) families() []network.Family {
-	if set.ipv6 {
-		return network.Families[:]
-	}
-	return network.Families[:1]
 }
 
 // configureInterface sets the addresses and on-link routes of ep's interface in the sandbox, and brings it up.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -66,11 +67,7 @@ func (s *segmentSet) all() []*segment {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	out := make([]*segment, 0, len(s.byID))
-	for _, seg := range s.byID {
-		out = append(out, seg)
-	}
-	return out
+	return slices.Collect(maps.Values(s.byID))
 }
 
 // dnsNamesOf returns the DNS records of o. Aliases come last, so that reverse lookups prefer the canonical name.

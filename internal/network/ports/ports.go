@@ -193,13 +193,7 @@ func (al *Allocator) Add(holder Holder, p engine.PublishedPort) {
 // Release frees all ports of a container.
 func (al *Allocator) Release(id string) {
 	for k, list := range al.bindings {
-		var left []binding
-		for _, b := range list {
-			if b.id != id {
-				left = append(left, b)
-			}
-		}
-
+		left := slices.DeleteFunc(list, func(b binding) bool { return b.id == id })
 		if len(left) == 0 {
 			delete(al.bindings, k)
 		} else {
