@@ -54,7 +54,8 @@ func decodeFile(file []byte) (key crypto.Signer, certs []*x509.Certificate, _ er
 	}
 
 	if len(certs) == 0 {
-		return nil, nil, explainMissingCertificate(blocks)
+		return nil, nil, errors.New("it has no certificate: put the one that the authority has issued into one " +
+			"file with the key, and convert a .p7b first with 'openssl pkcs7 -print_certs -in FILE'")
 	}
 	if key == nil {
 		return nil, nil, errors.New("it has no private key: put both into one file, as with 'cat chain.pem key.pem'")
@@ -86,19 +87,6 @@ func splitBlocks(file []byte) (blocks []*pem.Block, _ error) {
 	}
 
 	return blocks, nil
-}
-
-func explainMissingCertificate(blocks []*pem.Block) error {
-	for _, b := range blocks {
-		switch {
-		case strings.HasSuffix(b.Type, "CERTIFICATE REQUEST"):
-			return errors.New("it has only the request for a certificate: use the file that the authority sent back")
-		case b.Type == "PKCS7":
-			return errors.New("its certificates are in PKCS #7: " +
-				"convert them with 'openssl pkcs7 -print_certs -in FILE'")
-		}
-	}
-	return errors.New("it has no certificate: put it into one file with the key, as with 'cat chain.pem key.pem'")
 }
 
 func parseKey(b *pem.Block) (crypto.Signer, error) {

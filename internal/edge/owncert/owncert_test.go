@@ -137,7 +137,7 @@ func TestFilesOfOpenSSL(t *testing.T) {
 		{cat("ec.crt ec.key pkcs1.key"), now, "several private keys"},
 		{cat("ec.crt chain"), now, "no private key"},
 		{cat("ec.key"), now, "no certificate"},
-		{cat("ec.csr ec.key"), now, "only the request"},
+		{cat("ec.csr ec.key"), now, "no certificate"},
 		{cat("p7b ec.key"), now, "openssl pkcs7"},
 		{cat("pfx"), now, "openssl pkcs12"},
 		{cat("der"), now, "-inform der"},

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 )
 
 // BusyTasks returns the sorted IDs of the tasks that a configuration has removed, and that still have open requests.
@@ -31,6 +30,5 @@ func (x *exchange) occupyBackend(b *backend) {
 // isEndless reports whether resp begins a WebSocket or an event stream. Waiting for one would only prolong an update,
 // since it is the stop signal that tells the program to close it.
 func isEndless(resp *http.Response) bool {
-	return resp.StatusCode == http.StatusSwitchingProtocols ||
-		strings.HasPrefix(resp.Header.Get("Content-Type"), "text/event-stream")
+	return resp.StatusCode == http.StatusSwitchingProtocols || isEventStream(resp)
 }

@@ -70,12 +70,6 @@ func TestCountsByStatusAndVersion(t *testing.T) {
 	e.apply()
 	e.expect("GET /200", " 503 ")
 	wantCounts(t, e.Proxy, " [0 0 0 0 1] 0 1", "a [0 2 1 1 3] 1 7", "b [1 0 0 0 0] 0 1")
-
-	e.config.Services = nil // as from a manager of version 0.2.0
-	e.apply()
-	if got := e.Counts(); got != nil {
-		t.Errorf("an edge that cannot count reports %+v", got)
-	}
 }
 
 func TestRetryIsNoError(t *testing.T) {

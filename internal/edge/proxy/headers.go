@@ -28,8 +28,7 @@ func setHeaders(spec *httproute.Headers, next http.Handler) http.Handler {
 			}
 		})
 
-		isPreflight := r.Method == http.MethodOptions && r.Header.Get("Access-Control-Request-Method") != ""
-		if hasCORS && isPreflight && origin != "" {
+		if hasCORS && isPreflight(r) && origin != "" {
 			setNonEmpty(w.Header(), "Access-Control-Allow-Methods", spec.AccessControlAllowMethods...)
 			setNonEmpty(w.Header(), "Access-Control-Allow-Headers", spec.AccessControlAllowHeaders...)
 			w.Header().Set("Access-Control-Max-Age", strconv.Itoa(spec.AccessControlMaxAge))

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/base64"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -130,6 +129,10 @@ func decodeReturn(encoded string) *url.URL {
 	return u
 }
 
+// refusedCodeText tells a person why a code may not have worked.
+const refusedCodeText = "This link was used before, has expired, or is for another browser. " +
+	"Signing in needs cookies. If it keeps failing, ask an admin to check the servers' clocks."
+
 // serveSignIn serves [httproute.SignInPath]. That path may lie outside the route, so the address to return to says
 // which route the sign-in is for.
 func (x *exchange) serveSignIn(r *http.Request) {
@@ -156,35 +159,16 @@ func (x *exchange) serveSignIn(r *http.Request) {
 		redirect(x, r, back, false)
 	case code == "":
 		x.sendToConsole(target.RequestURI(), route.spec.Preview)
-	case x.isCodeOfSignedOut(code, route.spec.Preview):
-		x.respondStillSignedIn()
-	case x.redeemCode(r.Context(), code, &route.spec):
+	case !x.isCodeOfSignedOut(code, route.spec.Preview) && x.redeemCode(r.Context(), code, &route.spec):
 		redirect(x, r, back, false)
 	default:
 		respondWithPage(x, http.StatusForbidden, plainPage{
 			title:    "The sign-in did not work",
-			text:     x.explainRefusedCode(code),
+			text:     refusedCodeText,
 			link:     signInLink(target.RequestURI()),
 			linkText: "Sign in again",
 		}.render())
 	}
-}
-
-// explainRefusedCode tells a person why a code has not worked.
-func (x *exchange) explainRefusedCode(code string) string {
-	id, signature, _ := strings.Cut(code, ".")
-	nonce, hasFlow := x.readFlowCookie()
-	visitor := x.proxy.table.Load().config.Visitors[id] // even one whose session has ended by this clock
-	key := httproute.CodeKey(visitor.Key, x.request.Host, tokentext.Hash(nonce))
-
-	// A browser follows the console's redirect at once. So if its own code has expired, a clock is to blame.
-	isOwnCode := hasFlow && visitor.Key != "" && httproute.IsSigned(signature, key, time.Unix(0, 0))
-	if isOwnCode && !httproute.IsSigned(signature, key, time.Now()) {
-		return fmt.Sprintf("The link has expired. If you have only just signed in, the clock of this site's server is "+
-			"more than %.0f minutes ahead of the console's: ask an admin to correct the clocks. The time here is %s.",
-			httproute.CodeLifetime.Minutes(), time.Now().UTC().Format("2006-01-02 15:04 UTC"))
-	}
-	return "This link was used before, has expired, or is for another browser. Signing in needs cookies."
 }
 
 // redeemCode sets the visitor's cookie in exchange for a code, and reports whether the browser is signed in now.

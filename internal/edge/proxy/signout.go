@@ -93,14 +93,3 @@ func (x *exchange) isCodeOfSignedOut(code string, preview httproute.Preview) boo
 	id, _ := x.readSignOut(preview)
 	return id != "" && strings.HasPrefix(code, id+".")
 }
-
-// respondStillSignedIn serves a browser that the console has sent back with the session that it should have ended, as
-// a console of version 0.6 does.
-func (x *exchange) respondStillSignedIn() {
-	respondWithPage(x, http.StatusForbidden, plainPage{
-		title:    "You have signed out of this site",
-		text:     "You are still signed in to your team's console. Sign out there too, before you sign in here again.",
-		link:     x.table.config.Console + "/",
-		linkText: "Open the console",
-	}.render())
-}

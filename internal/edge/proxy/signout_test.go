@@ -38,9 +38,9 @@ func TestSignOutReachesTheConsole(t *testing.T) {
 	wantSignOutOf(t, "vera", e.ask("GET https://a.test/"+navigates+signedOut))
 	wantSignOutOf(t, "vera", e.ask("GET "+signOut+navigates+signedOut))
 
-	// An older console ignores it, and must not sign the same session in again.
+	// A code for the session that has signed out does not sign it in again.
 	flow, back := e.beginSignIn("vera", "https://a.test/")
-	e.ask("GET "+back+flow+signedOut, "You have signed out of this site", "!Set-Cookie")
+	e.ask("GET "+back+flow+signedOut, "The sign-in did not work", "!Set-Cookie")
 	flow, back = e.beginSignIn("anna", "https://a.test/")
 	e.ask("GET "+back+flow+signedOut, "302 Found", "__Host-shoal_signin=")
 }
@@ -75,14 +75,12 @@ func TestSignOutOfAPreviewBelowAPath(t *testing.T) {
 	e.ask("GET https://api-a.p.test/admin"+findSignInCookie(response), "401 Unauthorized")
 }
 
-func TestExpiredCodeOfThisBrowserBlamesTheClock(t *testing.T) {
+func TestExpiredCodeIsRefused(t *testing.T) {
 	e := startClosedEdge(t, echo, signInToShop)
 	flow, back := e.beginSignIn("anna", "https://a.test/")
-	otherFlow, _ := e.beginSignIn("anna", "https://a.test/")
 
 	key := httproute.CodeKey("key of anna", "a.test", tokentext.Hash(findText(`=(.*)`, flow)))
 	expired := strings.Split(back, "code=")[0] + "code=" + idOfSecret("anna") + "." + httproute.Sign(key, time.Now())
-	e.ask("GET "+expired+otherFlow, "403 Forbidden", "!clock")
 	e.ask("GET "+expired+flow, "403 Forbidden", "clock", "!Set-Cookie")
 
 	// With a clock that is days ahead, the session seems over too.

@@ -158,17 +158,12 @@ func (ts *tallies) assignTallies(t *table) {
 	}
 }
 
-// Counts returns all that the proxy has counted. It returns nil if the configuration is from a manager that does not
-// identify services, since their requests are not counted then.
+// Counts returns all that the proxy has counted.
 func (p *Proxy) Counts() *usage.EdgeCounts {
 	p.configureMu.Lock()
 	defer p.configureMu.Unlock()
 
 	t := p.table.Load()
-	if len(t.config.Services) < len(t.config.Backends) {
-		return nil
-	}
-
 	now := time.Now()
 	p.tallies.retire(t.usedTallies(), now)
 	return &usage.EdgeCounts{Tallies: p.tallies.read(t.config.Services, now)}
