@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -128,9 +127,7 @@ func (p Project) completeService(spec swarm.ServiceSpec, why purpose) (shoalapi.
 
 	login, err := p.findCredentials(c.Image)
 	resolve, isLive := p.images().chooseImage(&spec, why >= forOutline)
-	if named, err := reference.ParseNormalizedNamed(c.Image); err == nil { // as Docker's API client spells it
-		c.Image = reference.FamiliarString(reference.TagNameOnly(named))
-	}
+	c.Image = spellImage(c.Image)
 	return shoalapi.SubmittedService{
 		Spec:         spec,
 		Login:        login,
