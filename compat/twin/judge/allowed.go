@@ -47,10 +47,18 @@ var Allowed = []*Allowance{
 	},
 	{
 		Topic:     "A release in which a service fails",
-		Docker:    "`up -d` succeeds, and the service stays down",
-		Shoal:     "The deploy fails, and [goes back](deploy-rules.md) to the revision before",
+		Docker:    "`up -d` and `start` succeed, and the service stays down",
+		Shoal:     "Both fail, and the deploy [goes back](deploy-rules.md) to the revision before",
 		InCompose: true,
 		allows:    allowRollback,
+	},
+	{
+		Topic:       "`up --build` after the tag of a base image has moved",
+		Docker:      "Takes the new base, unless the host has pulled the old one",
+		Shoal:       "Keeps an unchanged build until you pass `--pull`",
+		InCompose:   true,
+		allows:      allowKeptBase,
+		endsHistory: true,
 	},
 	{
 		Topic:     "An edit of a `./` source",
@@ -221,6 +229,14 @@ var Allowed = []*Allowance{
 		Shoal:       "The task waits for its data, unless you set the label `shoal.data=any`",
 		InSwarm:     true,
 		allows:      allowWaitingForData,
+		endsHistory: true,
+	},
+	{
+		Topic:       "A single replica returns to a former node, after a restore by hand",
+		Docker:      "The task finds what it had left there",
+		Shoal:       "The task has the restored data. The earlier data stays as `NAME@NUMBER`",
+		InSwarm:     true,
+		allows:      allowLastingRestore,
 		endsHistory: true,
 	},
 	{

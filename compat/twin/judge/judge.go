@@ -20,6 +20,7 @@ type Kind string
 // The kinds of difference, each said of Shoal.
 const (
 	Lost         Kind = "lost"          // a file lacks a container's write
+	NotRevived   Kind = "not revived"   // a file lacks a write that had left it under Docker too, by a user's restore
 	Stale        Kind = "stale"         // a file lacks an edit of the user's
 	Extra        Kind = "extra"         // a file has a write or an edit that it lacks under Docker
 	Repeated     Kind = "repeated"      // a job has run more often
@@ -43,7 +44,7 @@ const (
 func (k Kind) isNeverAllowed() bool { return k == Lost || k == Opened || k == Repeated }
 
 // isOfFile reports whether the kind concerns the content of a file.
-func (k Kind) isOfFile() bool { return k == Lost || k == Stale || k == Extra }
+func (k Kind) isOfFile() bool { return k == Lost || k == NotRevived || k == Stale || k == Extra }
 
 // Difference is a fact in which Shoal differs from Docker after a step.
 type Difference struct {
@@ -71,7 +72,8 @@ type Verdict struct {
 
 	// files has every file with a fault.
 	files []Fact
-	shoal Facts
+
+	docker, shoal Facts
 }
 
 // IsFinal reports whether the verdict has a fault that no later event can undo, so that there is no need to wait.
@@ -87,11 +89,13 @@ type Judge struct {
 	spoiled []Fact
 	// before has Shoal's facts after the step before.
 	before Facts
+	// lastRun has, for each service, Docker's facts after the last step that left it running.
+	lastRun map[string]Facts
 }
 
 // Compare returns the verdict on the state's latest step.
 func (j *Judge) Compare(state *history.State, docker, shoal Facts) Verdict {
-	verdict := Verdict{shoal: shoal}
+	verdict := Verdict{docker: docker, shoal: shoal}
 	for _, d := range listDifferences(docker, shoal) {
 		if slices.Contains(j.spoiled, d.Fact) {
 			continue
@@ -99,6 +103,9 @@ func (j *Judge) Compare(state *history.State, docker, shoal Facts) Verdict {
 
 		if d.Kind == Opened && j.before[d.Fact] != "" {
 			d.Kind = LeftOpen
+		}
+		if d.Kind == Lost && j.wasReplacedByHand(state, d) {
+			d.Kind = NotRevived
 		}
 
 		d.Step, d.Signature = state.Now(), sign(state, d)
@@ -118,8 +125,26 @@ func (j *Judge) Compare(state *history.State, docker, shoal Facts) Verdict {
 	return verdict
 }
 
+// wasReplacedByHand reports whether the user has restored data since the marks were written, and the service has last
+// run without them under Docker.
+func (j *Judge) wasReplacedByHand(state *history.State, d Difference) bool {
+	facts, hasRun := j.lastRun[d.Fact.Service()]
+	seen := strings.Fields(facts[d.Fact])
+	wasHidden := func(mark history.Mark) bool { return !slices.Contains(seen, string(mark)) }
+	return hasRun && areOlder(d.Marks, state.FindLast("fill-volume")) && all(d.Marks, wasHidden)
+}
+
 // Record keeps the last verdict on a step.
 func (j *Judge) Record(verdict Verdict) {
+	if j.lastRun == nil {
+		j.lastRun = map[string]Facts{}
+	}
+	for fact := range verdict.docker {
+		if fact.Name() == Running {
+			j.lastRun[fact.Subject()] = verdict.docker
+		}
+	}
+
 	j.spoiled = append(j.spoiled, verdict.files...)
 	j.before = verdict.shoal
 	for _, d := range verdict.Faults {

@@ -80,6 +80,15 @@ func TestCompare(t *testing.T) {
 		{"service j job; up; set j release=2; up", "j runs = 1", "", "skipped: a job after up"},
 		{"service j job=fails; up", "j runs = 1", "j runs = 2; exit = failed", "repeated: a job after a bad release"},
 
+		{"service j job=fails; up; stop; start", "", "exit = failed", ""},
+		{"service j job=fails; service web; up; stop; start web", "", "exit = failed", "failed at start"},
+
+		{"service web build; up; push; up", "web release = a+image3+b", "web release = a+image1+b", ""},
+		{"service web build; up; push; up", "web release = a+image3+b", "web release = a+image3+c",
+			"other release: a service after push and up"},
+		{"service web; up; push; pull; up", "web release = a+image3", "web release = a+image1",
+			"other release: a service after push and up"},
+
 		{"service web health; up; sicken web", "", "web starts = 1", ""},
 		{"service web health restart=no; up; sicken web", "", "web starts = 1", "restarted: a service after sicken"},
 		{volume + "restart", "web starts = 1", "", "not restarted: a service after restart"},
@@ -133,6 +142,29 @@ func TestASpoiledFileIsReportedOnce(t *testing.T) {
 
 	if got, want := joinSignatures(j.Faults), "lost in the container after crash"; got != want {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestOnlyAWriteThatARestoreHasReplacedMayStayAway(t *testing.T) {
+	const (
+		written  = "swarm; nodes 3; service web node=2; mount web data:/app/a; up; write web f; "
+		andBack  = "set web node=3; up; set web node=2; up"
+		restored = written + "fill-volume 3 data; " + andBack
+		without  = "web running = 1"
+		with     = without + "; web file /app/a/f = web@6"
+	)
+
+	for _, c := range [][3]string{ // steps, Docker's facts before the last step, signatures
+		{restored, without, ""},
+		{restored, with, "lost in a named volume after up in Swarm"},
+		{written + andBack, without, "lost in a named volume after up in Swarm"},
+	} {
+		var j Judge
+		j.Record(Verdict{docker: parseFacts(c[1])})
+		verdict := j.Compare(replay(t, c[0]), parseFacts(with), parseFacts(without))
+		if got := joinSignatures(verdict.Faults); got != c[2] {
+			t.Errorf("%s\nDocker before: %s\ngot %q, want %q", c[0], c[1], got, c[2])
+		}
 	}
 }
 

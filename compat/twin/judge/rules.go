@@ -2,6 +2,7 @@ package judge
 
 import (
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -21,7 +22,9 @@ func allowRollback(state *history.State, d Difference) bool {
 	}
 
 	switch d.Kind {
-	case Failed, Restarted, NotRestarted, Renamed, Skipped:
+	case Failed:
+		return state.BadReleaseAt == state.Now() || startsFailingJob(state)
+	case Restarted, NotRestarted, Renamed, Skipped:
 		return state.BadReleaseAt == state.Now()
 	case Started, LeftOpen: // the revision before runs where Docker has left a gap
 		return state.FindLast("stop", "down") < state.BadReleaseAt
@@ -29,6 +32,28 @@ func allowRollback(state *history.State, d Difference) bool {
 		return service.ChangedAt == state.BadReleaseAt
 	}
 	return d.Kind == OtherRelease
+}
+
+func startsFailingJob(state *history.State) bool {
+	verb, named := state.Step().Verb(), state.Step().Args()
+	return (verb == "start" || verb == "restart") && slices.ContainsFunc(state.Current.Services,
+		func(job *history.Service) bool {
+			return job.Running().Options["job"] == "fails" && (len(named) == 0 || named[0] == job.Name)
+		})
+}
+
+// imageVersion matches the part of a release that comes from the registry.
+var imageVersion = regexp.MustCompile(`\+image\d+`)
+
+func allowKeptBase(state *history.State, d Difference) bool {
+	if d.Kind != OtherRelease || !state.FindService(d.Fact.Service()).Running().Has("build") {
+		return false
+	}
+	return imageVersion.ReplaceAllString(d.Docker, "") == imageVersion.ReplaceAllString(d.Shoal, "")
+}
+
+func allowLastingRestore(state *history.State, d Difference) bool {
+	return d.Kind == NotRevived && isInNamedVolume(state, d) && state.FindService(d.Fact.Service()).FormerNode != 0
 }
 
 func allowFollowingData(state *history.State, d Difference) bool {
