@@ -337,10 +337,6 @@ func (quietOutside) CheckZone(context.Context, cluster.DNSZoneSpec) error { retu
 func (quietOutside) Reclaim(context.Context, string, string) error        { return errors.ErrUnsupported }
 func (quietOutside) DescribeNames(*store.Snapshot) []cluster.DNSName      { return nil }
 
-func (quietOutside) IsProxied(context.Context, cluster.DNSZoneSpec, string) (bool, error) {
-	return false, nil
-}
-
 func (quietOutside) PreviewInit(context.Context, swarm.InitRequest) (shoalapi.DryRunChange, error) {
 	return toyMembership, nil
 }

@@ -25,8 +25,6 @@ type DNSPublisher interface {
 	// CheckZone tries a zone's settings without changing the zone.
 	CheckZone(ctx context.Context, spec cluster.DNSZoneSpec) error
 	DescribeNames(snap *store.Snapshot) []cluster.DNSName
-	// IsProxied asks a zone whether Cloudflare proxies a name, or will once it is published.
-	IsProxied(ctx context.Context, spec cluster.DNSZoneSpec, name string) (bool, error)
 	// Reclaim takes a name of a zone back from a standby.
 	Reclaim(ctx context.Context, zone, name string) error
 }

@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
 )
@@ -20,57 +18,6 @@ type fakePublisher struct {
 }
 
 func (p fakePublisher) CheckZone(context.Context, cluster.DNSZoneSpec) error { return p.err }
-
-func (fakePublisher) IsProxied(_ context.Context, _ cluster.DNSZoneSpec, name string) (bool, error) {
-	return !strings.HasPrefix(name, "plain."), nil
-}
-
-func TestANameThatCloudflareCannotServeGetsAWarning(t *testing.T) {
-	c, s := newEdgeControl(t)
-	barrier := func(context.Context) error { return nil }
-	c.Activate(&control.Manager{Store: s, ReadBarrier: barrier, DNS: fakePublisher{}})
-	zone := cluster.DNSZoneSpec{Name: "a.test", Provider: "webhook", Server: "http://127.0.0.1:8888"}
-	if err := c.PutDNSZone(t.Context(), zone); err != nil {
-		t.Fatal(err)
-	}
-
-	findLimits := func(warnings []string) string {
-		_, rest, _ := strings.Cut(strings.Join(warnings, "; "), "Cloudflare's proxy, which ")
-		limits, _, _ := strings.Cut(rest, ":")
-		return limits
-	}
-
-	const noCertificate = "has no certificate this far below a.test unless you order one"
-	for i, tt := range []struct {
-		name string
-		port uint32
-		want string
-	}{
-		{"a.test", 0, ""},
-		{"www.a.test", 0, ""},
-		{"*.a.test", 8443, ""},
-		{"api.staging.a.test", 0, noCertificate},
-		{"*.preview.a.test", 0, noCertificate},
-		{"mqtt.a.test", 1883, "does not forward port 1883"},
-		{"plain.staging.a.test", 1884, ""},
-	} {
-		spec := labeledSpec(fmt.Sprint("s", i), "shoal.dns", tt.name)
-		spec.Labels["shoal.http"] = fmt.Sprintf("s%d.a.test", i)
-		if tt.port != 0 {
-			spec.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{
-				{TargetPort: 80, PublishedPort: tt.port, PublishMode: swarm.PortConfigPublishModeHost},
-			}}
-		}
-
-		created, err := c.CreateService(t.Context(), spec, control.UpdateOptions{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := findLimits(created.Warnings); got != tt.want {
-			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
-		}
-	}
-}
 
 func TestAZoneIsStoredOnlyIfItCanWork(t *testing.T) {
 	for want, checkErr := range map[string]error{"<nil>": nil, "cannot use zone a.test: down": errors.New("down")} {

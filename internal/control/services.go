@@ -129,13 +129,12 @@ type Lookups struct {
 
 	local         []localImage
 	warnings      []string
-	proxyWarnings []string // those among the warnings that are not about the image
-	takenByDocker error    // reported after the errors that take no question to nodes
+	takenByDocker error // reported after the errors that take no question to nodes
 }
 
 // WithoutImage returns the lookups for a spec that gets the service's present image instead.
 func (l Lookups) WithoutImage() Lookups {
-	return Lookups{warnings: l.proxyWarnings, proxyWarnings: l.proxyWarnings, takenByDocker: l.takenByDocker}
+	return Lookups{takenByDocker: l.takenByDocker}
 }
 
 // HasLocalImages reports whether the spec names an image that only a manager has, which its write shares.
@@ -189,9 +188,6 @@ func (c *Control) LookUp(
 	if found.IsImageMissing() && !hasDigest(found.Failure.Image) {
 		found.onNode = m.FindImageOnAny(ctx, EligibleNodes(m.Store.Snapshot(), spec), found.Failure.Image)
 	}
-
-	found.proxyWarnings = m.warnOfProxiedNames(ctx, *spec, old)
-	found.warnings = append(found.warnings, found.proxyWarnings...)
 
 	found.takenByDocker = m.checkClearOfDocker(ctx, *spec, old)
 	return found, nil

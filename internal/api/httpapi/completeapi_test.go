@@ -105,10 +105,6 @@ func (mockNode) ForgetLogs(context.Context, []string) (logquery.Forgotten, error
 
 func (mockNode) CheckZone(context.Context, cluster.DNSZoneSpec) error { return nil }
 
-func (mockNode) IsProxied(context.Context, cluster.DNSZoneSpec, string) (bool, error) {
-	return false, nil
-}
-
 func (mockNode) Reclaim(context.Context, string, string) error { return nil }
 
 func (mockNode) DescribeNames(*store.Snapshot) []cluster.DNSName {

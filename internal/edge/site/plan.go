@@ -271,3 +271,7 @@ func (v view) describe(age time.Duration) (out cluster.DNSName) {
 	out.Proxied = v.isProxied && hasPublic(v.addrs)
 	return out
 }
+
+func hasPublic(addrs []netip.Addr) bool {
+	return slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !cluster.IsPrivate(a) })
+}
