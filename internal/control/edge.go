@@ -247,7 +247,6 @@ func listRouteWarnings(view visible.View, snap *store.Snapshot, s *cluster.Servi
 	if !trustsProxies {
 		warnings = append(warnings, signInWarnings(table, s)...)
 	}
-	warnings = append(warnings, openPathWarnings(snap, table, s)...)
 
 	for _, e := range table {
 		switch {

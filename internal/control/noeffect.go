@@ -56,8 +56,8 @@ type idleSetting struct{ setting, reason string }
 func fieldWarnings(s *cluster.Service) (warnings []string) {
 	spec := &s.Spec
 	for _, idle := range slices.Concat(
-		idlePlacement(spec), idlePolicies(spec), idleContainerFields(&spec.TaskTemplate),
-		idleAttachments(spec.TaskTemplate.Networks), idlePortLabels(s), idleDataLabels(spec),
+		idlePlacement(spec), idleContainerFields(&spec.TaskTemplate),
+		idleAttachments(spec.TaskTemplate.Networks), idlePortLabels(s),
 	) {
 		warnings = append(warnings,
 			fmt.Sprintf("%s has no effect on service %s: %s", idle.setting, spec.Name, idle.reason))
@@ -67,41 +67,11 @@ func fieldWarnings(s *cluster.Service) (warnings []string) {
 
 func idlePlacement(spec *swarm.ServiceSpec) (idle []idleSetting) {
 	p := cmp.Or(spec.TaskTemplate.Placement, &swarm.Placement{})
-	if spec.Mode.Global != nil || spec.Mode.GlobalJob != nil {
-		const reason = "it has one task on each node"
-		if p.MaxReplicas > 0 {
-			idle = append(idle, idleSetting{"the limit of replicas per node", reason})
-		}
-		if len(p.Preferences) > 0 {
-			idle = append(idle, idleSetting{"a placement preference", reason})
-		}
-		return idle
-	}
-
 	for _, pref := range p.Preferences {
 		key := cmp.Or(pref.Spread, &swarm.SpreadOver{}).SpreadDescriptor
 		if _, isLabel := cluster.NodeLabel(key, &cluster.Node{}); !isLabel {
 			idle = append(idle, idleSetting{"the preference spread=" + key, "write spread=node.labels.NAME"})
 		}
-	}
-	return idle
-}
-
-func idlePolicies(spec *swarm.ServiceSpec) (idle []idleSetting) {
-	p := cmp.Or(spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
-	switch limited := p.MaxAttempts != nil && *p.MaxAttempts > 0; {
-	case limited && p.Condition == swarm.RestartPolicyConditionNone:
-		idle = append(idle, idleSetting{"the limit of restart attempts", "its restart condition is none"})
-	case !limited && p.Window != nil && *p.Window > 0:
-		idle = append(idle, idleSetting{"the restart window", "it has no limit of restart attempts"})
-	}
-
-	switch c := spec.RollbackConfig; {
-	case c == nil:
-	case cluster.IsJob(spec):
-		idle = append(idle, idleSetting{"the rollback config", "a job's tasks are not updated"})
-	case c.FailureAction == swarm.UpdateFailureActionRollback:
-		idle = append(idle, idleSetting{"the rollback's failure action rollback", "a rollback that fails pauses"})
 	}
 	return idle
 }
@@ -148,15 +118,6 @@ func idleAttachments(networks []swarm.NetworkAttachmentConfig) (idle []idleSetti
 					fmt.Sprintf("the network option %q", key), "the known ones are " + strings.Join(known, " and "),
 				})
 			}
-		}
-	}
-	return idle
-}
-
-func idleDataLabels(spec *swarm.ServiceSpec) (idle []idleSetting) {
-	for _, label := range dataFlagLabels {
-		if _, ok := spec.Labels[label]; ok && len(spec.TaskTemplate.ContainerSpec.Mounts) == 0 {
-			idle = append(idle, idleSetting{"label " + label, "it mounts nothing"})
 		}
 	}
 	return idle

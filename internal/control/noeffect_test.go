@@ -18,7 +18,7 @@ import (
 )
 
 // The fields of Docker's specs by type, in three lists. [TestSettingsWithoutEffectAreNamed] has the combinations in
-// which an applied one does nothing, and the values that are refused.
+// which an applied one gets a warning, and the values that are refused.
 var (
 	appliedFields = map[string]string{
 		"swarm.Annotations":       "Name Labels",
@@ -130,7 +130,7 @@ func TestSettingsWithoutEffectAreNamed(t *testing.T) {
 	task := func(fields string) string { return `{"TaskTemplate": {` + fields + `}}` }
 	container := func(fields string) string { return task(`"ContainerSpec": {` + fields + `}`) }
 	label := func(key, value string) string { return `{"Labels": {"shoal.` + key + `": "` + value + `"}}` }
-	const global, spread = `{"Mode": {"Replicated": null, "Global": {}}}`, `"Placement": {"Preferences": [{"Spread": `
+	const spread = `"Placement": {"Preferences": [{"Spread": `
 
 	for _, tt := range []struct {
 		changes []string
@@ -139,13 +139,6 @@ func TestSettingsWithoutEffectAreNamed(t *testing.T) {
 		{[]string{task(spread + `{"SpreadDescriptor": "node.labels.zone"}}]}`)}, ""},
 		{[]string{task(spread + `{"SpreadDescriptor": "zone"}}]}`)}, "spread=zone has no effect on service web"},
 		{[]string{task(spread + `null}]}`)}, "write spread=node.labels.NAME"},
-		{[]string{task(spread + `{"SpreadDescriptor": "node.labels.zone"}}]}`), global}, "one task on each node"},
-		{[]string{task(`"Placement": {"MaxReplicas": 2}`), global}, "one task on each node"},
-		{[]string{task(`"RestartPolicy": {"Window": 9, "MaxAttempts": 2}`)}, ""},
-		{[]string{task(`"RestartPolicy": {"Window": 9}`)}, "the restart window has no effect"},
-		{[]string{task(`"RestartPolicy": {"Condition": "none", "MaxAttempts": 2}`)}, "its restart condition is none"},
-		{[]string{`{"RollbackConfig": {"FailureAction": "rollback"}}`}, "a rollback that fails pauses"},
-		{[]string{`{"RollbackConfig": {}, "Mode": {"Replicated": null, "GlobalJob": {}}}`}, "are not updated"},
 		{[]string{container(`"Healthcheck": {"Test": ["CMD", "curl"]}`)}, ""},
 		{[]string{container(`"Healthcheck": {"Test": ["curl", "-f"]}`)}, "the health check has no effect"},
 		{[]string{task(`"Resources": {"MemorySwappiness": -1}`)}, ""},

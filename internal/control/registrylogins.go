@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"unicode"
@@ -16,7 +15,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 const (
@@ -159,7 +157,8 @@ func (c *Control) RemoveRegistryLogin(
 	err = c.Write(ctx, func(tx *store.Tx) error {
 		l, ok := store.Get[*cluster.RegistryLogin](tx.Snapshot, spec.Key())
 		if !ok {
-			return errNoRegistryLogin(tx.Snapshot, spec)
+			return errdefs.ErrNotFound.WithMessage(
+				"the swarm has no credentials for " + spec.Key() + ": see 'shoal registry ls'")
 		}
 
 		removed = describeLogin(l, servicesByLogin(tx.Snapshot))
@@ -167,19 +166,4 @@ func (c *Control) RemoveRegistryLogin(
 		return nil
 	})
 	return removed, err
-}
-
-func errNoRegistryLogin(snap *store.Snapshot, spec cluster.RegistryLoginSpec) error {
-	var others []string
-	for l := range store.ListPrefix[*cluster.RegistryLogin](snap, spec.Prefix) {
-		if l.Spec.Prefix == spec.Prefix {
-			others = append(others, "--stack '"+cmp.Or(l.Spec.Stack, "*")+"'")
-		}
-	}
-
-	wayOut := "see 'shoal registry ls'"
-	if len(others) > 0 {
-		wayOut = "that prefix has one with " + text.ListSome(others, 3)
-	}
-	return errdefs.ErrNotFound.WithMessage(fmt.Sprintf("the swarm has no credentials for %s: %s", spec.Key(), wayOut))
 }

@@ -39,32 +39,3 @@ func signInWarnings(table routes.Table, s *cluster.Service) (warnings []string) 
 	}
 	return warnings
 }
-
-// openPathWarnings names the routes and nodes at which the open paths of a service stay closed.
-func openPathWarnings(snap *store.Snapshot, table routes.Table, s *cluster.Service) (warnings []string) {
-	open, _ := cluster.SignInExceptionsOf(s.Spec.Labels)
-	if open == "" || !snap.RequiresSignIn(s) {
-		return nil
-	}
-
-	warn := func(where string) {
-		warnings = append(warnings, "the paths in the label "+cluster.LabelSignInOpen+" stay closed "+where)
-	}
-	if snap.PreviewLoginOf(&s.Spec) == cluster.PreviewSignIn {
-		warn("behind the sign-in of previews")
-		return warnings
-	}
-
-	for _, e := range table {
-		switch access := e.Route.Access; {
-		case e.Service != s.Spec.Name, !access.SignIn, access.Open.Includes(open):
-		case e.Route.RewritesPath():
-			warn(fmt.Sprintf("on route %q, which rewrites paths: give them a router without that middleware",
-				e.Route.Rule))
-		default:
-			warn(fmt.Sprintf("on route %q: add them to the label of the service that it leads to", e.Route.Rule))
-		}
-	}
-
-	return warnings
-}

@@ -1,13 +1,9 @@
 package control
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"reflect"
 	"slices"
-
-	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
@@ -26,7 +22,7 @@ func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.
 		dataWarnings(view, snap, s, old), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(s), composeModeWarnings(s, old),
 		tagWarnings(s), canaryWarnings(snap, s, old), newDatabaseWarnings(snap, s, old), roomWarnings(snap, s),
-		secretWarnings(snap, s, old), unsupportedLimitWarnings(snap, s), hiddenHostWarnings(view, snap, s, old))
+		unsupportedLimitWarnings(snap, s), hiddenHostWarnings(view, snap, s, old))
 }
 
 // copyWarnings returns those of [homes.Warnings] that the change brings about, and tells of replication that it ends.
@@ -45,31 +41,6 @@ func newDatabaseWarnings(snap *store.Snapshot, s, old *cluster.Service) []string
 		return OpenDatabaseWarnings(snap, s)
 	}
 	return slices.DeleteFunc(OpenDatabaseWarnings(snap, s), isAmong(OpenDatabaseWarnings(snap, old)))
-}
-
-// secretWarnings names the new variables that get what an editor on Windows has added to a secret.
-func secretWarnings(snap *store.Snapshot, s, old *cluster.Service) (warnings []string) {
-	secretsOf := func(s *cluster.Service) []*swarm.SecretReference {
-		if s == nil || s.Spec.TaskTemplate.ContainerSpec == nil {
-			return nil
-		}
-		return s.Spec.TaskTemplate.ContainerSpec.Secrets
-	}
-
-	for _, ref := range secretsOf(s) {
-		_, isVariable := cluster.SecretVariable(ref)
-		isSame := func(had *swarm.SecretReference) bool { return reflect.DeepEqual(had, ref) }
-		if !isVariable || slices.ContainsFunc(secretsOf(old), isSame) {
-			continue
-		}
-
-		secret, ok := store.Get[*cluster.SecretData](snap, ref.SecretID)
-		if ok && (bytes.HasSuffix(secret.Data, []byte("\r\n")) || bytes.HasPrefix(secret.Data, []byte("\ufeff"))) {
-			warnings = append(warnings, fmt.Sprintf("secret %s has a CR or a byte order mark, which its variable keeps: "+
-				"save it as UTF-8 with LF", ref.SecretName))
-		}
-	}
-	return warnings
 }
 
 // roomWarnings tells of an update that is going to wait for room.

@@ -45,7 +45,7 @@ func TestRegistryLoginRoutes(t *testing.T) {
 		{"GET", path, "", 200, `"Prefix":"docker.io/secret","Username":"bot"`},
 		{"GET", lookup, "", 200, "sha256:"},
 		{"POST", "/images/create?fromImage=secret/web&tag=1", "", 200, "Pulling from"},
-		{"DELETE", path + "?prefix=docker.io/secret&stack=shop", "", 404, "has one with --stack '*'"},
+		{"DELETE", path + "?prefix=docker.io/secret&stack=shop", "", 404, "see 'shoal registry ls'"},
 		{"DELETE", path, "", 400, "invalid prefix"},
 		{"DELETE", path + "?prefix=docker.io/secret", "", 200, `"Username":"bot"`},
 		{"GET", lookup, "", 401, "wants credentials"},

@@ -1,15 +1,12 @@
 package stack_test
 
 import (
-	"fmt"
 	"maps"
-	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/exposure"
 )
 
@@ -30,19 +27,6 @@ func TestExceptionsToTheSignInAreValidated(t *testing.T) {
 	w.want(w.deploy(w.anna, "shop_admin", site, label(cluster.LabelSignIn, "false"), openHook), "")
 	w.want(w.deploy(w.anna, "shop_admin", site, signInLabel, openHook,
 		label(cluster.LabelSignInOrigins, "https://blog.test")), "")
-}
-
-func TestOpenPathsThatStayClosedGetAWarning(t *testing.T) {
-	w := newEdgeSwarm(t)
-	w.serveConsole()
-	spec := w.specWith("shop_admin", signInLabel, openHook, router("r", "rule", "Host(`admin.shop.test`)"),
-		router("r", "middlewares", "m"), label("traefik.http.middlewares.m.addprefix.prefix", "/admin"))
-
-	created, err := w.Control.CreateService(w.root, spec, control.UpdateOptions{})
-	w.want(err, "")
-	if got, want := fmt.Sprint(created), "which rewrites paths"; !strings.Contains(got, want) {
-		t.Errorf("got %s, want a warning with %q", got, want)
-	}
 }
 
 func TestRollbackAddsNoExceptionToTheSignIn(t *testing.T) {
