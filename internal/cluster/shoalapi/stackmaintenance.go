@@ -35,6 +35,6 @@ type StackMaintenance struct {
 	RetryAfter time.Duration
 	// SignInURL is where an operator signs in to get through. It is empty without a team's console or HTTPS.
 	SignInURL string `json:",omitempty"`
-	// Warnings is about the page of the request, such as its images that cannot load.
+	// Warnings is about the page of the request. Only version 0.7.0 sets it.
 	Warnings []string `json:",omitempty"`
 }

@@ -46,7 +46,7 @@ func TestAcceptanceIsForOneVersion(t *testing.T) {
 
 		swapped.Allow = r.findAcceptance(next())
 		r.wantRefusal(roles.WithPerson(r.Context(), roles.Admin("git:s@1234567", "git")), swapped, "no admin is present")
-		r.wantRefusal(r.asOperator(), swapped, "what operators have stored for DIR")
+		r.wantRefusal(r.asOperator(), swapped, "admin")
 
 		r.deployAs(r.asAdmin(), swapped)
 		r.wantUnaccepted("")
@@ -204,11 +204,9 @@ func TestAnOperatorsRestoresLeaveABoundedNumberOfCopies(t *testing.T) {
 		r.wantMention(err, "ask an admin to remove one")
 		r.wantMention(err, "s_data@0 (data of an unknown revision, set aside)")
 
-		plan, err := r.stacks.RestoreStack(r.asAdmin(), "s", shoalapi.StackRestore{OnlyPlans: true})
-		if err != nil {
+		if _, err := r.stacks.RestoreStack(r.asAdmin(), "s", shoalapi.StackRestore{OnlyPlans: true}); err != nil {
 			t.Fatal(err)
 		}
-		r.wantMention(plan.Notes, "also keep 5 sets of older data")
 	})
 }
 

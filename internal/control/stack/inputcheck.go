@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/swarm"
 
@@ -20,7 +19,6 @@ import (
 	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/variables"
 	"shoal.dev/shoal/internal/control/transition"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 // This file puts a submission before the check of operators' inputs, which is [control.OperatorInputs].
@@ -106,20 +104,6 @@ func (s *submission) findOperatorFiles() *control.OperatorInput {
 		Advice: "to replace them, deploy the stack from a folder that you have checked",
 		Accept: func(_ *store.Tx, admin *cluster.InputAuthor) { s.Variables.FilesBy = admin },
 	}
-}
-
-// explainToOperator adds the likely cause to the refusal of an operator's submission. One stored value that changes an
-// admin-only service makes every deploy fail, also of other changes.
-func (s *submission) explainToOperator(snap *store.Snapshot, err error) error {
-	awaited := variables.ListAwaited(snap.Variables(s.stack, false))
-	if !errdefs.IsPermissionDenied(err) || !s.isFromFiles() || len(awaited) == 0 {
-		return err
-	}
-
-	hint := fmt.Sprintf("If the cause is what operators have stored for %s, undo that with "+
-		"'shoal env set --no-deploy' or 'shoal env rm --no-deploy', or ask an admin to deploy the stack.",
-		variables.ListVariableIDs(awaited))
-	return fmt.Errorf("%w\n%s", err, text.Fill(strings.SplitAfter(hint, " "), "", ""))
 }
 
 // findKeptSettings adds what a service that becomes admin-only keeps from the time when operators could change it:

@@ -56,7 +56,7 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 	p := &deployPlan{completed: s, stack: history.LoadStack(before, s.stack)}
 	p.rollout, err = rehearsal.rehearse(ctx, s)
 	if err != nil {
-		return nil, s.offerPrune(s.explainToOperator(prepared, err))
+		return nil, s.offerPrune(err)
 	}
 
 	// Refusals that no flag can override come first. Otherwise the user would add the advised --allow, only to be
@@ -65,7 +65,7 @@ func planDeploy(ctx context.Context, given *submission, before *store.Snapshot, 
 	if err != nil {
 		return nil, err
 	}
-	if err := checkSleep(before, rehearsal.State(), s); err != nil {
+	if err := checkSleep(rehearsal.State(), s); err != nil {
 		return nil, err
 	}
 	if err := s.checkNetworkSizes(before, rehearsal.State()); err != nil {

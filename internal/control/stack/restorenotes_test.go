@@ -34,20 +34,6 @@ func TestPlanPointsToTheBackupOfARemovedVolume(t *testing.T) {
 	})
 }
 
-func TestPlanSaysThatARestoreIsRepeated(t *testing.T) {
-	afterBadRelease(t, func(r stackRig) {
-		const note = "s_data has already been restored"
-		r.goBack(r.Context(), shoalapi.StackRestore{})
-		r.answerFor("s_data", "no room")
-		r.wantNote(shoalapi.StackRestore{}, note, false)
-
-		r.goBack(r.Context(), shoalapi.StackRestore{})
-		r.answerForAll()
-		r.answerForAll()
-		r.wantNote(shoalapi.StackRestore{To: 1}, note, true)
-	})
-}
-
 func TestRollbackWithDataOfAnUnknownStack(t *testing.T) {
 	afterBadRelease(t, func(r stackRig) {
 		_, err := r.stacks.RestoreStack(r.Context(), "typo", shoalapi.StackRestore{})

@@ -3,23 +3,18 @@ package stack
 import (
 	"context"
 	"maps"
-	"slices"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/cluster/sleep"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/reconcile"
 	"shoal.dev/shoal/internal/control/reconcile/idle"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/apierr"
-	"shoal.dev/shoal/internal/lib/text"
-	"shoal.dev/shoal/internal/lib/timespec"
 )
 
 // WithObserver lets the controller say when a stack was last used. observe returns nil on a follower.
@@ -100,8 +95,8 @@ func (c *Controller) changeSleep(
 }
 
 // checkSleep refuses a deploy whose stack has the label for sleep, and could not be woken. A rollback is never refused
-// for that: its stack merely stays awake. snap has all of the submission, and before has none of it.
-func checkSleep(before, snap *store.Snapshot, sub *submission) error {
+// for that: its stack merely stays awake. snap has all of the submission.
+func checkSleep(snap *store.Snapshot, sub *submission) error {
 	specs, hasSleeper := control.StackSpecs(snap, sub.stack), false
 	for spec := range maps.Values(sub.specs()) {
 		hasSleeper = hasSleeper || cluster.MaySleep(&spec)
@@ -114,53 +109,7 @@ func checkSleep(before, snap *store.Snapshot, sub *submission) error {
 		return apierr.Refusal("stack %s cannot have the label %s: %s", sub.stack, cluster.LabelSleepAfter, obstacle)
 	}
 
-	hasSlept := slices.ContainsFunc(before.StackServices(sub.stack), func(s *cluster.Service) bool {
-		return cluster.MaySleep(&s.Spec)
-	})
-	if !hasSlept && before.Preview(sub.stack) == nil {
-		sub.report(check.SleepSetting,
-			"while stack %s sleeps, its programs' own timers do not run: make scheduled jobs of those that must",
-			sub.stack)
-	}
-	if before.Preview(sub.stack) == nil {
-		warnOfWaking(before, sub)
-	}
 	return nil
-}
-
-// maxCoveredStop is the longest stop after which a service still has a visitor's usual time for its start.
-const maxCoveredStop = sleep.MaxWakeTime - 30*time.Second
-
-// warnOfWaking says what can fail the request that wakes a stack. It speaks of each service once, when that service
-// gets the label.
-func warnOfWaking(before *store.Snapshot, sub *submission) {
-	var unchecked []string
-	specs := sub.specs()
-	for _, name := range slices.Sorted(maps.Keys(specs)) {
-		spec := specs[name]
-		old, existed := before.ServiceByName(name)
-		c := spec.TaskTemplate.ContainerSpec
-		if !cluster.MaySleep(&spec) || (existed && cluster.MaySleep(&old.Spec)) || c == nil {
-			continue
-		}
-
-		if c.Healthcheck == nil {
-			unchecked = append(unchecked, name)
-		}
-		if c.StopGracePeriod != nil && *c.StopGracePeriod > maxCoveredStop {
-			sub.report(check.SleepSetting,
-				"a request that arrives while %s falls asleep fails if the stop takes over %s: "+
-					"let its program exit on SIGTERM, or lower stop_grace_period",
-				name, timespec.Format(maxCoveredStop))
-		}
-	}
-
-	if len(unchecked) > 0 {
-		sub.report(check.SleepSetting,
-			"the file has no health check for %s, so on waking Shoal can only wait for listening ports: "+
-				"add a healthcheck to a service that listens before it is ready, as Redis does while it loads",
-			text.ListSome(unchecked, 4))
-	}
 }
 
 // describeSleep returns [shoalapi.Stack.Sleep].

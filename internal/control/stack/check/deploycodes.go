@@ -63,7 +63,6 @@ const (
 	PartialRollback   code = "partial-rollback"   // a rollback leaves a secret, a config or a service as it is
 	StoredVariables   code = "stored-variables"   // the stored variables or files differ from those in use
 	PreviewSetting    code = "preview-setting"    // a preview differs from its parent
-	SleepSetting      code = "sleep-setting"      // sleeping affects a service
 	InMaintenance     code = "in-maintenance"     // the stack stays in maintenance
 )
 

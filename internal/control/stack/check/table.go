@@ -113,7 +113,6 @@ var table = map[shoalapi.FindingCode]row{
 	PartialRollback:   {warning, warning, warning},
 	StoredVariables:   {warning, warning, warning},
 	PreviewSetting:    {warning, warning, warning},
-	SleepSetting:      {warning, warning, warning},
 	InMaintenance:     {warning, warning, warning},
 
 	MissingVolume:        {refusal, refusal, refusal},

@@ -96,9 +96,7 @@ func (c *Controller) SetStackMaintenance(
 		return nil, err
 	}
 
-	out := describeMaintenance(snap, stored)
-	out.Warnings = warnOfPageFiles(page)
-	return out, nil
+	return describeMaintenance(snap, stored), nil
 }
 
 // awaitEdges waits until the edge on every ready node serves a version of the store.

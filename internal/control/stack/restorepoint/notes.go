@@ -49,20 +49,3 @@ func (s *BackupSearch) findBackupOfPredecessor(chosen cluster.Backup) (last clus
 	}
 	return last
 }
-
-// describeRepetition returns the plan's note if the volumes have gone back to the same data before. A user who has
-// lost the connection may not know that the first command succeeded.
-func describeRepetition(records []*cluster.Volume) []string {
-	for _, v := range records {
-		last, next := v.LastMove, v.Moving
-		if last == nil || last.Err != "" || next.Source == cluster.SourceEmpty || next.Source == cluster.SourceAside {
-			continue
-		}
-
-		if last.Checkpoint == next.Checkpoint && last.Backup.ID == next.Backup.ID {
-			return []string{v.Name + " has already been restored to this point. " +
-				"Doing it again also takes back what was written since that restore."}
-		}
-	}
-	return nil
-}

@@ -117,8 +117,7 @@ func (r *Request) PlanVolumes(ctx context.Context, s Rehearsal) (*cluster.DataRe
 	}
 
 	r.writeNotes(s.Specs, dumps)
-	r.Plan.Notes = slices.Concat(r.Plan.Notes, describeServiceChanges(snap, s.Changes), s.Notes,
-		describeRepetition(r.Records), describeOldData(snap, s.Stack, r.Records))
+	r.Plan.Notes = slices.Concat(r.Plan.Notes, describeServiceChanges(snap, s.Changes), s.Notes)
 	if len(restore.Volumes) == 0 {
 		return nil, nil
 	}

@@ -15,7 +15,6 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/lib/apierr"
-	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -264,20 +263,4 @@ func checkRoomForOldData(ctx context.Context, snap *store.Snapshot, v *cluster.V
 		"Each set may hold writes that exist nowhere else. Save what you need,\n"+
 		"then ask an admin to remove one with 'shoal volume rm' on its node",
 		v.Name, len(sets), strings.Join(sets, "\n  "))
-}
-
-// describeOldData returns the plan's note on the data that was set aside earlier, which still takes room.
-func describeOldData(snap *store.Snapshot, stack string, volumes []*cluster.Volume) []string {
-	count := 0
-	for _, v := range volumes {
-		if sets := listOldData(snap, stack, v); len(sets) > 1 {
-			count += len(sets)
-		}
-	}
-
-	if count == 0 {
-		return nil
-	}
-	return []string{"The nodes also keep " + text.Count(count, "set") + " of older data, " +
-		"which may hold writes that exist nowhere else. 'shoal stack history " + stack + "' says what each holds."}
 }
