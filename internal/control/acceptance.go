@@ -257,11 +257,11 @@ func (all OperatorInputs) Judge(stack string, allow []string, isAttended bool) (
 // Accept makes the inputs those of the admin in ctx, and records that.
 func (all OperatorInputs) Accept(ctx context.Context, tx *store.Tx, stack string) {
 	who, _ := roles.PersonFrom(ctx)
-	admin := NewInputAuthor(ctx, tx.Snapshot)
+	admin := NewInputAuthor(ctx)
 
 	var entries []cluster.Audit
 	for _, input := range all {
-		if input.Accept != nil && admin != nil {
+		if input.Accept != nil {
 			input.Accept(tx, admin)
 		}
 

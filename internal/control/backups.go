@@ -238,12 +238,7 @@ func checkNewBackupPlace(tx *store.Tx, req cluster.BackupPlaceRequest) error {
 
 // RemoveBackupPlace forgets a place that no volume uses. The repository stays as it is.
 func (c *Control) RemoveBackupPlace(ctx context.Context, name string) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		p, err := findBackupPlace(tx.Snapshot, name)
 		if err != nil {
 			return err

@@ -17,7 +17,7 @@ import (
 // canaryWarnings tells why an update of a service that had or has canaries goes on without them. old may be nil.
 func canaryWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 	switch {
-	case old == nil || s.Canary != nil || hasUpdateState(s, swarm.UpdateStateRollbackStarted):
+	case old == nil || s.Canary != nil || status.HasUpdateState(&s.Service, swarm.UpdateStateRollbackStarted):
 	case old.AwaitsPromotion() && !cluster.WantsCanaries(&s.Spec) && !s.IsReverted():
 		return []string{fmt.Sprintf("service %s has no more canaries, so all its tasks are updated", s.Spec.Name)}
 	case cluster.WantsCanaries(&s.Spec) && !cluster.SameTasks(&s.Spec, &old.Spec) && !transition.HasRun(snap, old):
@@ -25,10 +25,6 @@ func canaryWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 			"without them", s.Spec.Name)}
 	}
 	return nil
-}
-
-func hasUpdateState(s *cluster.Service, state swarm.UpdateState) bool {
-	return s.UpdateStatus != nil && s.UpdateStatus.State == state
 }
 
 // PromoteService lets the update of a service go on from its canaries to all its tasks. If the service is held, that

@@ -10,12 +10,12 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/control/tagcheck"
 	"shoal.dev/shoal/internal/lib/verdict"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 func withLabel(key, value string) specOption {
@@ -330,7 +330,7 @@ func TestWhatStockClientsSeeOfCanaries(t *testing.T) {
 	if len(tasks) > 0 {
 		t.Errorf("got %d tasks that are up to date, want none", len(tasks))
 	}
-	if got := control.ServiceStatus(r.Store.Snapshot(), r.service("web")); got.RunningTasks != 2 {
+	if got := status.CountTasks(r.Store.Snapshot(), r.service("web")); got.RunningTasks != 2 {
 		t.Errorf("got %+v, want two running tasks", got)
 	}
 	if r.task("web.3").Labels[cluster.LabelCanaryTask] != "true" || len(r.service("web").Spec.Labels) != 1 {

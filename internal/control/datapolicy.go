@@ -12,6 +12,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/volume/homes"
 )
 
@@ -116,7 +117,7 @@ func dataWarnings(view visible.View, snap *store.Snapshot, s, old *cluster.Servi
 	}
 
 	if !created {
-		names = slices.DeleteFunc(names, isAmong(homes.Names(homes.NextTask(old, 1))))
+		names = slices.DeleteFunc(names, strlist.Among(homes.Names(homes.NextTask(old, 1))))
 	}
 	for _, name := range names {
 		v := homes.FindForeignData(snap, s, name)

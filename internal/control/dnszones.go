@@ -66,16 +66,14 @@ func (c *Control) PutDNSZone(ctx context.Context, spec cluster.DNSZoneSpec) erro
 		}
 
 		zone := cluster.DNSZone{ID: spec.Name}
-		write := store.Create
 		if old, ok := store.Get[*cluster.DNSZone](tx.Snapshot, spec.Name); ok {
 			zone = *old
-			write = store.PutSpec
 		} else if err := checkRoom[*cluster.DNSZone](tx, "DNS zones", maxDNSZones); err != nil {
 			return err
 		}
 
 		zone.Spec = spec
-		tx.Write(write(&zone))
+		tx.Write(store.PutSpec(&zone))
 		return nil
 	})
 }
@@ -92,17 +90,12 @@ func checkZoneSecret(snap *store.Snapshot, spec cluster.DNSZoneSpec) error {
 
 // RemoveDNSZone removes a zone in which the swarm has no records. With force, it leaves them behind.
 func (c *Control) RemoveDNSZone(ctx context.Context, name string, force bool) error {
-	m, err := c.ActiveManager()
+	name, err := cluster.ParseZoneName(name)
 	if err != nil {
 		return err
 	}
 
-	name, err = cluster.ParseZoneName(name)
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		zone, ok := store.Get[*cluster.DNSZone](tx.Snapshot, name)
 		if !ok {
 			return errdefs.ErrNotFound.WithMessage("zone " + name + " not found: see 'shoal dns zones'")

@@ -18,15 +18,11 @@ import (
 
 // EnableEdge enables the edge or replaces its settings. Failed orders are retried at once.
 func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
 	if err := spec.Validate(); err != nil {
 		return err
 	}
 
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if !slices.ContainsFunc(slices.Collect(store.List[*cluster.Node](tx.Snapshot)), spec.Selects) {
 			return invalidArgument("no node meets the constraints %q: label one with 'node update --label-add' first",
 				spec.Constraints)
@@ -70,15 +66,13 @@ func (c *Control) EnableEdge(ctx context.Context, spec cluster.EdgeSpec) error {
 
 func putEdge(tx *store.Tx, spec cluster.EdgeSpec) {
 	e := cluster.Edge{ID: cluster.SingletonID, Token: cluster.NewID()}
-	write := store.Create
 	if old, ok := store.Get[*cluster.Edge](tx.Snapshot, cluster.SingletonID); ok {
 		e = *old
-		write = store.PutSpec
 	}
 
 	e.Enabled = true
 	e.Spec = spec
-	tx.Write(write(&e))
+	tx.Write(store.PutSpec(&e))
 }
 
 // checkEdgeSettings returns an error that lists everything in the way of new settings. It passes those that change
@@ -146,15 +140,7 @@ func describeLabelError(s *cluster.Service, err error) string {
 
 // DisableEdge stops the edge and frees its ports. It keeps the settings and certificates.
 func (c *Control) DisableEdge(ctx context.Context) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
-	if err := m.ReadBarrier(ctx); err != nil { // a new leader may not have applied the enabling yet
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if tx.Edge() == nil {
 			return nil
 		}
@@ -194,11 +180,6 @@ func checkEdge(snap *store.Snapshot, s *cluster.Service) error {
 	return nil
 }
 
-// EdgeWarnings returns the warnings about its routes that a write of the stored service s gets.
-func EdgeWarnings(ctx context.Context, snap *store.Snapshot, s *cluster.Service) []string {
-	return listRouteWarnings(visible.To(ctx), snap, s)
-}
-
 // DescribeBlockedRoutes explains, by service, the routes of a stack that respond with 503 because of their labels
 // or a lock.
 func DescribeBlockedRoutes(view visible.View, snap *store.Snapshot, stack string) map[string][]string {
@@ -219,9 +200,9 @@ func DescribeBlockedRoutes(view visible.View, snap *store.Snapshot, stack string
 	return blocked
 }
 
-// listRouteWarnings explains why routes of the stored service s do not serve. These are no errors, since the
+// EdgeWarnings explains why routes of the stored service s do not serve. These are no errors, since the
 // services of a stack are deployed one at a time.
-func listRouteWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (warnings []string) {
+func EdgeWarnings(view visible.View, snap *store.Snapshot, s *cluster.Service) (warnings []string) {
 	if snap.Edge() == nil {
 		// The deploy says so beside that address.
 		hasAddress := cluster.IsComposeMode(s.Spec.Labels) && len(cluster.PortsOf(&s.Spec)) > 0

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/edge/routes"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 const (
@@ -112,7 +113,7 @@ func describeRoute(snap *store.Snapshot, e *routes.Entry, now time.Time) (rows [
 				base.Running++
 				base.Port = e.Route.Upstream.PortFor(t.ExposedPort)
 			}
-			base.Desired += ServiceStatus(snap, svc).DesiredTasks
+			base.Desired += status.CountTasks(snap, svc).DesiredTasks
 		}
 	}
 

@@ -17,6 +17,7 @@ import (
 	"shoal.dev/shoal/internal/control/reconcile/placement"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // releases deploys single services to two workers.
@@ -371,7 +372,7 @@ func TestTheAPIShowsStepsButNoReplicas(t *testing.T) {
 			t.Errorf("filter %q: got %d tasks, %v; want %d", filter, len(tasks), err, want)
 		}
 	}
-	if got := control.ServiceStatus(r.Store.Snapshot(), r.service("web")); got.RunningTasks != 1 {
+	if got := status.CountTasks(r.Store.Snapshot(), r.service("web")); got.RunningTasks != 1 {
 		t.Errorf("got %+v, want one running task", got)
 	}
 

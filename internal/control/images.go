@@ -22,6 +22,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 )
 
@@ -125,12 +126,12 @@ func (c *Control) AddImage(ctx context.Context, req shoalapi.AddImage) (*shoalap
 	}
 
 	img.Names, img.Stack, img.Builder = names, req.Stack, req.Builder
-	img.WrittenBy = NewInputAuthor(ctx, snap)
+	img.WrittenBy = NewInputAuthor(ctx)
 
 	// An admin's build counts as an operator's if it may have an operator's input in it. So no later deploy of an admin
 	// takes it for its own by its Source.
 	var inputs *cluster.BuildInputs
-	if !isFenced && req.Builder != "" && req.Stack != "" && img.WrittenBy != nil {
+	if !isFenced && req.Builder != "" && req.Stack != "" {
 		inputs = m.findBuildInputs(snap, req)
 		img.WrittenBy.IsAdmin = inputs == nil
 	}
@@ -244,7 +245,7 @@ func (m *Manager) assembleImage(
 
 		manifests = append(manifests, stored.Manifests[i])
 		joined.Parts = append(joined.Parts, img.Parts[i])
-		joined.Keepers = addSorted(joined.Keepers, node.ID)
+		joined.Keepers = strlist.AddSorted(joined.Keepers, node.ID)
 		joined.Size += stored.Sizes[i]
 	}
 
@@ -409,7 +410,7 @@ func mergeImage(snap *store.Snapshot, old, found *cluster.Image) *cluster.Image 
 	// The new copy replaces lost ones, and those that lack one of its platforms.
 	if len(snap.ReadyHolders(old)) == 0 || len(found.Parts) > len(old.Parts) {
 		img.Parts, img.Size, img.Holders = found.Parts, found.Size, found.Holders
-		img.Keepers = addSorted(img.Keepers, found.Keepers...)
+		img.Keepers = strlist.AddSorted(img.Keepers, found.Keepers...)
 	}
 
 	return img
@@ -439,7 +440,7 @@ func moveTag(tx *store.Tx, tag, id string) {
 		former.Names = slices.DeleteFunc(former.Names, func(name string) bool { return name == tag })
 		isThere := func(name string) bool { return name == repository || strings.HasPrefix(name, repository+":") }
 		if len(former.Names) == 0 || cluster.IsSwarmImage(tag) && !slices.ContainsFunc(former.Names, isThere) {
-			former.Names = addSorted(former.Names, repository) // by which it stays its stack's
+			former.Names = strlist.AddSorted(former.Names, repository) // by which it stays its stack's
 		}
 		tx.Write(store.PutSpec(former))
 	}
@@ -452,11 +453,6 @@ func moveTag(tx *store.Tx, tag, id string) {
 func hasTag(name string) bool {
 	named, err := reference.ParseNormalizedNamed(name)
 	return err == nil && !reference.IsNameOnly(named)
-}
-
-// addSorted returns a sorted list of the distinct values.
-func addSorted(list []string, values ...string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(list, values))))
 }
 
 // checkHoldsNoLastImage returns an error if an image in use has no other holder than n.

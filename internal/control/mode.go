@@ -2,10 +2,6 @@ package control
 
 import (
 	"github.com/moby/moby/api/types/swarm"
-
-	"shoal.dev/shoal/internal/cluster"
-	"shoal.dev/shoal/internal/cluster/store"
-	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // ModeName returns Docker's name for a service's mode.
@@ -20,14 +16,4 @@ func ModeName(m swarm.ServiceMode) string {
 	}
 
 	return "replicated"
-}
-
-// ServiceStatus counts a service's running, desired and completed tasks.
-func ServiceStatus(snap *store.Snapshot, s *cluster.Service) *swarm.ServiceStatus {
-	return status.CountTasks(snap, s)
-}
-
-// showFinalStatus sets the UpdateStatus that clients see.
-func showFinalStatus(out *swarm.Service, snap *store.Snapshot, s *cluster.Service) {
-	status.ShowFinal(out, snap, s)
 }

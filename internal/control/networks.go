@@ -218,12 +218,7 @@ func describeTask(ctx context.Context, snap *store.Snapshot, t *cluster.Task) st
 		return "task " + t.ID
 	}
 
-	node := t.NodeID
-	if n, ok := store.Get[*cluster.Node](snap, t.NodeID); ok {
-		node = nodeName(n)
-	}
-
-	return fmt.Sprintf("container %.12s on node %s", spec.ContainerID, node)
+	return fmt.Sprintf("container %.12s on node %s", spec.ContainerID, NodeDisplayName(snap, t.NodeID))
 }
 
 // RemoveNetwork removes a network that no service, task or container uses. Unless prune is set, it waits briefly for
@@ -277,15 +272,10 @@ func (c *Control) RemoveNetwork(ctx context.Context, ref string, prune bool) err
 		}
 
 		tx.Write(store.Delete(n))
-		claims := []string{cluster.ClaimName(cluster.KindNetwork, n.Spec.Name), cluster.ClaimVNI(n.VNI())}
+		releaseClaim(tx, cluster.ClaimName(cluster.KindNetwork, n.Spec.Name), n.ID)
+		releaseClaim(tx, cluster.ClaimVNI(n.VNI()), n.ID)
 		for _, a := range reservedAddrs(n) {
-			claims = append(claims, cluster.ClaimAddr(n.ID, a))
-		}
-
-		for _, id := range claims {
-			if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == n.ID {
-				tx.Write(store.Delete(cl))
-			}
+			releaseClaim(tx, cluster.ClaimAddr(n.ID, a), n.ID)
 		}
 
 		// Bump the claim's version, so that a concurrent subnet allocation retries.

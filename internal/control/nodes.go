@@ -195,9 +195,7 @@ func (c *Control) RemoveNode(ctx context.Context, ref string, force bool) error 
 
 		tx.Write(store.Delete(n))
 		tx.Write(store.Create(&cluster.Claim{ID: cluster.ClaimRemoved(n.ID), Owner: n.ID, OwnerName: nodeName(n)}))
-		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, cluster.ClaimNodeIndex(n.Index)); ok && cl.Owner == n.ID {
-			tx.Write(store.Delete(cl))
-		}
+		releaseClaim(tx, cluster.ClaimNodeIndex(n.Index), n.ID)
 
 		return nil
 	})

@@ -19,7 +19,7 @@ import (
 // service. See docs/internals/design/authorization.md.
 
 // NewInputAuthor returns the author of what the person in ctx writes.
-func NewInputAuthor(ctx context.Context, snap *store.Snapshot) *cluster.InputAuthor {
+func NewInputAuthor(ctx context.Context) *cluster.InputAuthor {
 	who, isFenced := fencedPerson(ctx)
 	return &cluster.InputAuthor{Name: who.Name, IsAdmin: !isFenced}
 }
@@ -182,8 +182,8 @@ func acceptRepeated(ctx context.Context, snap *store.Snapshot, record cluster.Ob
 		return false
 	}
 
-	author := NewInputAuthor(ctx, snap)
-	if author == nil || !author.IsAdmin {
+	author := NewInputAuthor(ctx)
+	if !author.IsAdmin {
 		return false
 	}
 

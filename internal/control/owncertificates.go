@@ -78,12 +78,7 @@ func (c *Control) AddEdgeCertificate(ctx context.Context, secret string) (*shoal
 
 // RemoveEdgeCertificate stops serving a certificate, and leaves its secret. Its hosts get ordered certificates again.
 func (c *Control) RemoveEdgeCertificate(ctx context.Context, secret string) error {
-	m, _, err := c.ReadSnapshot(ctx)
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		cert, ok := store.Get[*cluster.OwnCertificate](tx.Snapshot, secret)
 		if !ok {
 			return errdefs.ErrNotFound.WithMessage("certificate " + secret + " not found: see 'shoal edge cert ls'")

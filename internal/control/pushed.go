@@ -45,7 +45,7 @@ func (c *Control) PushImage(ctx context.Context, p Push) error {
 		img.Names = []string{p.Name}
 		img.Stack = cluster.StackOfImageName(p.Name)
 		img.Pushed = true
-		img.WrittenBy = NewInputAuthor(ctx, tx.Snapshot)
+		img.WrittenBy = NewInputAuthor(ctx)
 		old, exists := store.Get[*cluster.Image](tx.Snapshot, img.ID)
 		switch {
 		case p.OnlyRenews && exists:

@@ -10,12 +10,7 @@ import (
 // RebalanceService asks the planner to move the service's tasks until their spread over the nodes stops improving.
 // [cluster.Service.Rebalancing] is cleared when it is done.
 func (c *Control) RebalanceService(ctx context.Context, ref string) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		s, err := findTarget(ctx, tx.Snapshot, "service", ref, serviceName)
 		if err != nil {
 			return err

@@ -127,7 +127,7 @@ func (c *Control) CreateSecret(ctx context.Context, spec swarm.SecretSpec) (stri
 			return errdefs.ErrAlreadyExists.WithMessage(message)
 		}
 
-		s.WrittenBy = NewInputAuthor(ctx, tx.Snapshot)
+		s.WrittenBy = NewInputAuthor(ctx)
 		tx.Write(store.Create(s.Clone()))
 		createSecretData(tx, s.ID, spec)
 		tx.Write(store.Create(&cluster.Claim{
@@ -168,7 +168,7 @@ func (c *Control) CreateConfig(ctx context.Context, spec swarm.ConfigSpec) (stri
 			return errdefs.ErrAlreadyExists.WithMessage("config " + spec.Name + " already exists")
 		}
 
-		cfg.WrittenBy = NewInputAuthor(ctx, tx.Snapshot)
+		cfg.WrittenBy = NewInputAuthor(ctx)
 		tx.Write(store.Create(cfg.Clone()))
 		tx.Write(store.Create(&cluster.Claim{
 			ID:        cluster.ClaimName(cluster.KindConfig, spec.Name),

@@ -118,7 +118,7 @@ func (m *Manager) useImages(
 		had, wasKept := tx.ImageByRef(l.record.Names[0])
 		if _, isKnown := store.Get[*cluster.Image](tx.Snapshot, l.record.ID); !isKnown {
 			l.record = cluster.ShallowCopy(l.record)
-			l.record.WrittenBy = NewInputAuthor(ctx, tx.Snapshot)
+			l.record.WrittenBy = NewInputAuthor(ctx)
 		}
 
 		notice, err := shareLocalImage(tx, l, old == nil || currentImage(old) != currentImage(s))

@@ -20,13 +20,14 @@ import (
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // registryTimeout bounds the lookup of an image's digest. It matches Docker's client.
 const registryTimeout = 10 * time.Second
 
-// Services lists the services. With status, ServiceStatus is filled in.
-func (c *Control) Services(ctx context.Context, f map[string][]string, status bool) ([]swarm.Service, error) {
+// Services lists the services. withStatus fills in ServiceStatus.
+func (c *Control) Services(ctx context.Context, f map[string][]string, withStatus bool) ([]swarm.Service, error) {
 	_, snap, err := c.ReadSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -50,9 +51,9 @@ func (c *Control) Services(ctx context.Context, f map[string][]string, status bo
 		api := s.Service // a shallow copy suffices: the list is only encoded
 		showDefaults(&api)
 		showEffectiveReplicas(&api, s)
-		showFinalStatus(&api, snap, s)
-		if status {
-			api.ServiceStatus = ServiceStatus(snap, s)
+		status.ShowFinal(&api, snap, s)
+		if withStatus {
+			api.ServiceStatus = status.CountTasks(snap, s)
 		}
 
 		out = append(out, view.Service(api))
@@ -71,7 +72,7 @@ func (c *Control) Service(ctx context.Context, ref string, insertDefaults bool) 
 	out := s.Clone().(*cluster.Service).Service
 	showDefaults(&out)
 	showEffectiveReplicas(&out, s)
-	showFinalStatus(&out, snap, s)
+	status.ShowFinal(&out, snap, s)
 	if insertDefaults {
 		setAllDefaults(&out.Spec)
 	}
@@ -234,34 +235,10 @@ func (m *Manager) createService(
 		if err := policy.Admit(tx.Snapshot, s); err != nil {
 			return err
 		}
-		if err := checkTaskLimit(tx.Snapshot, s, nil); err != nil {
-			return err
-		}
-		if err := checkRunnable(s, nil); err != nil {
-			return err
-		}
-		if err := checkFileBytes(tx.Snapshot, s, nil); err != nil {
-			return err
-		}
-		if err := checkAccess(tx.Snapshot, s, nil); err != nil {
-			return err
-		}
-		if err := checkDependencies(ctx, tx.Snapshot, s); err != nil {
+		if err := checkService(ctx, tx.Snapshot, s, nil, false); err != nil {
 			return err
 		}
 		if err := checkFileReferences(ctx, tx, &s.Spec, nil); err != nil {
-			return err
-		}
-		if err := resolveNetworks(ctx, tx.Snapshot, &s.Spec, nil); err != nil {
-			return err
-		}
-		if err := checkEdge(tx.Snapshot, s); err != nil {
-			return err
-		}
-		if err := checkSignInLabel(tx.Snapshot, s, nil); err != nil {
-			return err
-		}
-		if err := checkSleepLabel(s); err != nil {
 			return err
 		}
 
@@ -299,6 +276,36 @@ func (m *Manager) createService(
 
 	out.Warnings = slices.Concat(out.Warnings, kept, notices, lost, serviceWarnings(ctx, m.Store.Snapshot(), s, nil))
 	return out, nil
+}
+
+// checkService makes the checks of a service against the cluster state that its creation and its update share, and
+// gives it the IDs of its networks. old is nil for a new service.
+func checkService(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service, isRollback bool) error {
+	if err := checkTaskLimit(snap, s, old); err != nil {
+		return err
+	}
+	if err := checkRunnable(s, old); err != nil && !isRollback { // the previous spec may predate the check
+		return err
+	}
+	if err := checkFileBytes(snap, s, old); err != nil && !isRollback {
+		return err
+	}
+	if err := checkAccess(snap, s, old); err != nil {
+		return err
+	}
+	if err := checkDependencies(ctx, snap, s); err != nil {
+		return err
+	}
+	if err := resolveNetworks(ctx, snap, &s.Spec, old); err != nil {
+		return err
+	}
+	if err := checkEdge(snap, s); err != nil {
+		return err
+	}
+	if err := checkSignInLabel(snap, s, old); err != nil {
+		return err
+	}
+	return checkSleepLabel(s)
 }
 
 // CheckServiceSpec makes the checks of a spec and its X-Registry-Auth header that need no cluster state.
@@ -358,9 +365,7 @@ func claimPorts(ctx context.Context, tx *store.Tx, s, old *cluster.Service) erro
 				continue
 			}
 
-			if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == s.ID {
-				tx.Write(store.Delete(cl))
-			}
+			releaseClaim(tx, id, s.ID)
 		}
 	}
 
@@ -434,14 +439,8 @@ func deleteService(tx *store.Tx, s *cluster.Service, now time.Time) {
 		tx.Write(store.Delete(auth))
 	}
 
-	ids := []string{cluster.ClaimName(cluster.KindService, s.Spec.Name)}
+	releaseClaim(tx, cluster.ClaimName(cluster.KindService, s.Spec.Name), s.ID)
 	for _, p := range slices.Concat(endpointSpec(s.Spec).Ports, s.Endpoint.Ports) {
-		ids = append(ids, cluster.ClaimPort(portProtocol(p), p.PublishedPort))
-	}
-
-	for _, id := range ids {
-		if cl, ok := store.Get[*cluster.Claim](tx.Snapshot, id); ok && cl.Owner == s.ID {
-			tx.Write(store.Delete(cl))
-		}
+		releaseClaim(tx, cluster.ClaimPort(portProtocol(p), p.PublishedPort), s.ID)
 	}
 }

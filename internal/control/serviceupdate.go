@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/datasafety"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -220,22 +221,7 @@ func (m *Manager) updateService(
 		if err := admitUpdate(ctx, tx.Snapshot, s, old, opts); err != nil {
 			return err
 		}
-		if err := checkTaskLimit(tx.Snapshot, s, old); err != nil {
-			return err
-		}
-		if err := checkRunnable(s, old); err != nil && !rollback { // the previous spec may predate the check
-			return err
-		}
-		if err := checkFileBytes(tx.Snapshot, s, old); err != nil && !rollback {
-			return err
-		}
-		if err := checkAccess(tx.Snapshot, s, old); err != nil {
-			return err
-		}
-		if err := checkDependencies(ctx, tx.Snapshot, s); err != nil {
-			return err
-		}
-		if err := resolveNetworks(ctx, tx.Snapshot, &s.Spec, old); err != nil {
+		if err := checkService(ctx, tx.Snapshot, s, old, rollback); err != nil {
 			return err
 		}
 
@@ -246,15 +232,6 @@ func (m *Manager) updateService(
 			}
 		}
 
-		if err := checkEdge(tx.Snapshot, s); err != nil {
-			return err
-		}
-		if err := checkSignInLabel(tx.Snapshot, s, old); err != nil {
-			return err
-		}
-		if err := checkSleepLabel(s); err != nil {
-			return err
-		}
 		if err := checkComposeModeKept(s, old); err != nil && !rollback {
 			return err
 		}
@@ -323,7 +300,7 @@ func (m *Manager) updateService(
 		}
 		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), found.takenByDocker)
 	})
-	return append(warnings, slices.DeleteFunc(lost, isAmong(warnings))...), err
+	return append(warnings, slices.DeleteFunc(lost, strlist.Among(warnings))...), err
 }
 
 // sameEndpoint reports whether two specs have the same ports and endpoint mode once defaults are filled in.

@@ -15,6 +15,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/registryauth"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/monitor/status"
 )
 
@@ -91,7 +92,7 @@ func (m *Manager) FindTransientVolumes(ctx context.Context, spec *swarm.ServiceS
 	if isDisposable || cluster.IsComposeMode(spec.Labels) {
 		return nil
 	}
-	return slices.DeleteFunc(m.findMissedVolumes(ctx, m.Store.Snapshot(), old), isAmong(namedTargets(spec)))
+	return slices.DeleteFunc(m.findMissedVolumes(ctx, m.Store.Snapshot(), old), strlist.Among(namedTargets(spec)))
 }
 
 // missedVolumesTimeout is short, because every deploy asks, and the next one may get the answer.

@@ -68,12 +68,7 @@ func allocateNetwork(tx *store.Tx, n *cluster.Network, host hostNetworks) error 
 		return err
 	}
 
-	if exists {
-		tx.Write(store.PutSpec(pools))
-	} else {
-		tx.Write(store.Create(pools))
-	}
-
+	tx.Write(store.PutSpec(pools))
 	return nil
 }
 

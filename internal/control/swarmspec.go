@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -45,34 +46,18 @@ func SetSwarmDefaults(s *swarm.Spec) {
 		s.Labels = map[string]string{}
 	}
 
-	if s.Orchestration.TaskHistoryRetentionLimit == nil {
-		n := int64(defaultTaskHistory)
-		s.Orchestration.TaskHistoryRetentionLimit = &n
-	}
+	history := &s.Orchestration.TaskHistoryRetentionLimit
+	*history = cmp.Or(*history, new(int64(defaultTaskHistory)))
 
 	r := &s.Raft
-	if r.SnapshotInterval == 0 {
-		r.SnapshotInterval = defaultSnapshotInterval
-	}
-
-	if r.KeepOldSnapshots == nil {
-		r.KeepOldSnapshots = new(uint64)
-	}
-
-	if r.LogEntriesForSlowFollowers == 0 {
-		r.LogEntriesForSlowFollowers = defaultSlowFollowerEntries
-	}
-
+	r.SnapshotInterval = cmp.Or(r.SnapshotInterval, defaultSnapshotInterval)
+	r.KeepOldSnapshots = cmp.Or(r.KeepOldSnapshots, new(uint64))
+	r.LogEntriesForSlowFollowers = cmp.Or(r.LogEntriesForSlowFollowers, defaultSlowFollowerEntries)
 	r.ElectionTick = electionTick
 	r.HeartbeatTick = heartbeatTick
 
-	if s.Dispatcher.HeartbeatPeriod == 0 {
-		s.Dispatcher.HeartbeatPeriod = defaultHeartbeatPeriod
-	}
-
-	if s.CAConfig.NodeCertExpiry == 0 {
-		s.CAConfig.NodeCertExpiry = pki.DefaultValidity
-	}
+	s.Dispatcher.HeartbeatPeriod = cmp.Or(s.Dispatcher.HeartbeatPeriod, defaultHeartbeatPeriod)
+	s.CAConfig.NodeCertExpiry = cmp.Or(s.CAConfig.NodeCertExpiry, pki.DefaultValidity)
 }
 
 func checkAvailability(a swarm.NodeAvailability) error {
@@ -112,6 +97,10 @@ func AddressPools(
 			len(requested), maxPools)
 	}
 
+	if len(requested) == 0 {
+		requested = []netip.Prefix{defaultPool()}
+	}
+
 	for _, p := range requested {
 		switch {
 		case !p.IsValid() || !p.Addr().Is4():
@@ -132,15 +121,6 @@ func AddressPools(
 		}
 
 		pools = append(pools, p.Masked())
-	}
-
-	if len(pools) == 0 {
-		if int(size) < defaultPool().Bits() {
-			return nil, 0, netip.Prefix{}, invalidArgument("invalid CIDR: %q. Subnet size is too small for pool: %d",
-				defaultPool(), size)
-		}
-
-		pools = []netip.Prefix{defaultPool()}
 	}
 
 	// The mesh needs an address for every task that publishes a port. Take the last quarter of a pool, but at most a

@@ -42,9 +42,5 @@ func setUnlockKey(tx *store.Tx, lock, rotate bool) {
 		k.Bytes = pki.NewUnlockKey()
 	}
 
-	if exists {
-		tx.Write(store.PutSpec(k))
-	} else {
-		tx.Write(store.Create(k))
-	}
+	tx.Write(store.PutSpec(k))
 }

@@ -278,7 +278,7 @@ func createSecretVersion(
 	next.ID = id
 	next.Spec = spec
 	next.Number = prior.Number + 1
-	next.WrittenBy = NewInputAuthor(ctx, tx.Snapshot)
+	next.WrittenBy = NewInputAuthor(ctx)
 	next.Lineage = secretVersion(tx.Snapshot, old).nextLineage(tx.Snapshot, madeBy, spec.Data)
 	next.Spec.Data = nil
 
@@ -313,7 +313,7 @@ func createConfigVersion(
 	next.ID = id
 	next.Spec = spec
 	next.Number = prior.Number + 1
-	next.WrittenBy = NewInputAuthor(ctx, tx.Snapshot)
+	next.WrittenBy = NewInputAuthor(ctx)
 	next.Lineage = configVersion(old).nextLineage(tx.Snapshot, madeBy, spec.Data)
 
 	tx.Write(store.PutSpec(prior))

@@ -266,12 +266,7 @@ func (c *Control) CancelVolumeMove(ctx context.Context, req cluster.VolumeReques
 
 // UpdateVolume changes the settings of a volume. A name alone covers all replicas of a service.
 func (c *Control) UpdateVolume(ctx context.Context, req cluster.VolumeRequest) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		if leaveOutOfBackups(visible.To(ctx), tx, req) {
 			return nil
 		}
@@ -439,12 +434,7 @@ func inheritUsers(v *cluster.Volume) []cluster.VolumeUser {
 
 // ForgetVolume deletes a volume's record, so that tasks no longer wait for its data. The home keeps its files.
 func (c *Control) ForgetVolume(ctx context.Context, req cluster.VolumeRequest) error {
-	m, err := c.ActiveManager()
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.Write(ctx, func(tx *store.Tx) error {
 		found, err := findVolumes(visible.To(ctx), tx.Snapshot, req.Volume)
 		if err != nil {
 			return err

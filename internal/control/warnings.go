@@ -9,6 +9,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/visible"
+	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
 )
@@ -17,7 +18,7 @@ import (
 // or put its data at risk. old is nil for a new service.
 func serviceWarnings(ctx context.Context, snap *store.Snapshot, s, old *cluster.Service) []string {
 	view := visible.To(ctx)
-	return slices.Concat(policyWarnings(snap, s, old), listRouteWarnings(view, snap, s),
+	return slices.Concat(policyWarnings(snap, s, old), EdgeWarnings(view, snap, s),
 		labelWarnings(s), fieldWarnings(s),
 		dataWarnings(view, snap, s, old), copyWarnings(snap, s, old), riskWarnings(snap, s, old),
 		dnsWarnings(snap, s), addressWarnings(s), composeModeWarnings(s, old),
@@ -31,7 +32,7 @@ func copyWarnings(snap *store.Snapshot, s, old *cluster.Service) []string {
 		return homes.Warnings(snap, s)
 	}
 
-	warnings := slices.DeleteFunc(homes.Warnings(snap, s), isAmong(homes.Warnings(snap, old)))
+	warnings := slices.DeleteFunc(homes.Warnings(snap, s), strlist.Among(homes.Warnings(snap, old)))
 	return append(warnings, homes.WarnOfEndedReplication(snap, s, old)...)
 }
 
@@ -40,7 +41,7 @@ func newDatabaseWarnings(snap *store.Snapshot, s, old *cluster.Service) []string
 	if old == nil {
 		return OpenDatabaseWarnings(snap, s)
 	}
-	return slices.DeleteFunc(OpenDatabaseWarnings(snap, s), isAmong(OpenDatabaseWarnings(snap, old)))
+	return slices.DeleteFunc(OpenDatabaseWarnings(snap, s), strlist.Among(OpenDatabaseWarnings(snap, old)))
 }
 
 // roomWarnings tells of an update that is going to wait for room.
@@ -97,8 +98,4 @@ func addressWarnings(s *cluster.Service) (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("label %s names no published port of service %s", label, s.Spec.Name))
 	}
 	return warnings
-}
-
-func isAmong(names []string) func(string) bool {
-	return func(name string) bool { return slices.Contains(names, name) }
 }

@@ -201,11 +201,8 @@ func isStoredAlike(a, b any) bool {
 // noteFilesAuthor sets the [cluster.VariableUse.FilesBy] of a submission that has Variables.
 func (s *submission) noteFilesAuthor(ctx context.Context, snap *store.Snapshot) {
 	s.Variables = new(*s.Variables) // the request's own stays as it is
-	author := control.NewInputAuthor(ctx, snap)
+	author := control.NewInputAuthor(ctx)
 	s.Variables.FilesBy = author
-	if author == nil {
-		return
-	}
 
 	config, exists := snap.ConfigByName(cluster.RevisionName(s.stack,
 		cmp.Or(s.BasedOn, history.LatestNumber(snap, s.stack))))

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/control/stack/destructive"
 	"shoal.dev/shoal/internal/control/stack/drift"
 	"shoal.dev/shoal/internal/control/stack/executor"
 	"shoal.dev/shoal/internal/control/stack/history"
@@ -166,18 +167,8 @@ func describeSource(snap *store.Snapshot, stack *cluster.Stack, outcomes []clust
 
 	inputs := cmp.Or(stack.InputsInForce(), &cluster.Inputs{})
 	source.IgnoredFiles, source.UsesDefaultFiles = inputs.IgnoredFiles, inputs.UsesDefaultFiles
-	source.EnvFiles = listPlaceholderFiles(stack)
+	source.EnvFiles = destructive.ListPlaceholderFiles(inputs)
 	return source
-}
-
-// listPlaceholderFiles returns the files that have given the placeholders of a stack's Compose files their values.
-func listPlaceholderFiles(stack *cluster.Stack) (paths []string) {
-	for _, file := range cmp.Or(stack.InputsInForce(), &cluster.Inputs{}).EnvFiles {
-		if !file.IsForServices {
-			paths = append(paths, file.Path)
-		}
-	}
-	return paths
 }
 
 // diagnose returns the findings of a stack's service. If the latest rollout has not touched the service, an earlier

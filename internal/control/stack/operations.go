@@ -19,6 +19,7 @@ import (
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
+	"shoal.dev/shoal/internal/control/stack/destructive"
 	"shoal.dev/shoal/internal/control/stack/executor"
 	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/operation"
@@ -194,7 +195,7 @@ func describeForOperation(ctx context.Context, snap *store.Snapshot, name string
 		Now:      now,
 		Stack:    name,
 		Reader:   visible.To(ctx),
-		EnvFiles: listPlaceholderFiles(stack),
+		EnvFiles: destructive.ListPlaceholderFiles(cmp.Or(stack.InputsInForce(), &cluster.Inputs{})),
 	}
 
 	for i, config := range slices.Backward(snap.Revisions(name)) {

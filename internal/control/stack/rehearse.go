@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -115,7 +116,7 @@ func (d draft) dropSettledWarnings(ctx context.Context, sub *submission, early m
 
 func (d draft) listEdgeWarnings(ctx context.Context, name string) []string {
 	s, _ := d.State().ServiceByName(name) // the rehearsal has written it
-	return control.EdgeWarnings(ctx, d.State(), s)
+	return control.EdgeWarnings(visible.To(ctx), d.State(), s)
 }
 
 // rehearseFreeingPorts is [executor.FreePorts] among the refused services of a submission.

@@ -196,8 +196,8 @@ func findUnsetVariables(before, after *cluster.Inputs) (found []Change) {
 // Typically the user has forgotten --env-file, and .env has the values for development.
 func findFallbackToDotEnv(before, after *cluster.Inputs) []Change {
 	isDotEnv := func(path string) bool { return path == cluster.DotEnv }
-	omitted := slices.DeleteFunc(listPlaceholderFiles(before), isDotEnv)
-	if len(omitted) == 0 || !slices.Equal(listPlaceholderFiles(after), []string{cluster.DotEnv}) {
+	omitted := slices.DeleteFunc(ListPlaceholderFiles(before), isDotEnv)
+	if len(omitted) == 0 || !slices.Equal(ListPlaceholderFiles(after), []string{cluster.DotEnv}) {
 		return nil
 	}
 
@@ -217,8 +217,8 @@ func findFallbackToDotEnv(before, after *cluster.Inputs) []Change {
 	})
 }
 
-// listPlaceholderFiles returns the paths of the env files that supply values for interpolation.
-func listPlaceholderFiles(inputs *cluster.Inputs) (paths []string) {
+// ListPlaceholderFiles returns the paths of the env files that supply values for interpolation.
+func ListPlaceholderFiles(inputs *cluster.Inputs) (paths []string) {
 	for _, f := range inputs.EnvFiles {
 		if !f.IsForServices {
 			paths = append(paths, f.Path)
@@ -229,7 +229,7 @@ func listPlaceholderFiles(inputs *cluster.Inputs) (paths []string) {
 
 // findMissingFile returns a file for interpolation that is no longer read, and that no other replaces, or "".
 func findMissingFile(before, after *cluster.Inputs) string {
-	had, has := listPlaceholderFiles(before), listPlaceholderFiles(after)
+	had, has := ListPlaceholderFiles(before), ListPlaceholderFiles(after)
 	for _, path := range had {
 		if len(has) < len(had) && !slices.Contains(has, path) {
 			return path

@@ -311,12 +311,7 @@ func (c *Controller) SyncFollow(ctx context.Context, stack string, options shoal
 
 // Unfollow ends a stack's following, and leaves its services as they are.
 func (c *Controller) Unfollow(ctx context.Context, stack string) error {
-	m, err := c.control.ActiveManager()
-	if err != nil {
-		return err
-	}
-
-	return m.Update(ctx, func(tx *store.Tx) error {
+	return c.control.Write(ctx, func(tx *store.Tx) error {
 		f, err := findFollow(ctx, tx.Snapshot, stack)
 		if err == nil {
 			tx.Write(store.Delete(f))

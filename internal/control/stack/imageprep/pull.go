@@ -158,11 +158,7 @@ func (p *puller) listHolders() (nodes []*cluster.Node) {
 
 func (p *puller) describeFailure(tag string) *PullError {
 	i := slices.IndexFunc(p.results, hasFailedToPull)
-	node := p.Nodes[i]
-	if n, ok := p.m.Store.Snapshot().Node(node); ok {
-		node = n.Description.Hostname
-	}
-
+	node := homes.Hostname(p.m.Store.Snapshot(), p.Nodes[i])
 	cause := control.TrimPullPrefix(p.results[i].Failure)
 	return &PullError{p.Service, fmt.Sprintf("cannot pull %s on %s: %s", tag, node, cause)}
 }

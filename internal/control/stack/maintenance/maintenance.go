@@ -182,14 +182,9 @@ func putMaintenance(tx *store.Tx, old, next *cluster.Maintenance) error {
 	case len(listRoutes(tx.Snapshot, next.ID)) == 0:
 		return apierr.Refusal("stack %s has no route, and published ports cannot show a maintenance page:\n"+
 			"give a service the label shoal.http, or run 'shoal compose -p %[1]s stop'", next.ID)
-	default:
 	}
 
-	if _, exists := store.Get[*cluster.Maintenance](tx.Snapshot, next.ID); exists {
-		tx.Write(store.PutSpec(next))
-	} else {
-		tx.Write(store.Create(next))
-	}
+	tx.Write(store.PutSpec(next))
 	return nil
 }
 

@@ -25,6 +25,7 @@ import (
 	"shoal.dev/shoal/internal/control/controltest"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack"
+	"shoal.dev/shoal/internal/monitor/status"
 )
 
 // TestScenarios pins the plans of operations, and the order of their steps. testdata/README.md describes the commands.
@@ -286,7 +287,7 @@ func (s *scene) printState() {
 	var states []string
 	snap := s.Store.Snapshot()
 	for _, service := range snap.StackServices("s") {
-		counts := control.ServiceStatus(snap, service)
+		counts := status.CountTasks(snap, service)
 		states = append(states, fmt.Sprintf("%s %s %d/%d",
 			service.Spec.Name, cluster.ImageOf(&service.Spec), counts.RunningTasks, counts.DesiredTasks))
 	}

@@ -30,6 +30,7 @@ import (
 	"shoal.dev/shoal/internal/control/depends"
 	"shoal.dev/shoal/internal/control/reconcile/service"
 	"shoal.dev/shoal/internal/control/stack/readiness"
+	"shoal.dev/shoal/internal/lib/order"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/monitor/status"
 )
@@ -101,9 +102,7 @@ func NewView(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 
 	for i, verdict := range status.JudgeAll(together, now, patience) {
 		v.verdicts[together[i].Spec.Name] = verdict
-		if !verdict.ChangesAt.IsZero() {
-			v.recheckAt(verdict.ChangesAt)
-		}
+		v.ChangesAt = order.Earliest(v.ChangesAt, verdict.ChangesAt)
 	}
 
 	if stack.IsRollingOut() && v.isDormant {
@@ -115,17 +114,11 @@ func NewView(snap *store.Snapshot, stack *cluster.Stack, now time.Time) *View {
 	return v
 }
 
-func (v *View) recheckAt(at time.Time) {
-	if v.ChangesAt.IsZero() || at.Before(v.ChangesAt) {
-		v.ChangesAt = at
-	}
-}
-
 // hasPassed reports whether a deadline has passed. If not, it sets [View.ChangesAt], so that the leader takes a new
 // view at the deadline.
 func (v *View) hasPassed(deadline time.Time) bool {
 	if v.now.Before(deadline) {
-		v.recheckAt(deadline)
+		v.ChangesAt = order.Earliest(v.ChangesAt, deadline)
 		return false
 	}
 	return true
@@ -414,8 +407,5 @@ func (v *View) judgeProgress() cluster.RevisionState {
 }
 
 func listSome(names []string) string {
-	if len(names) == 0 {
-		return ""
-	}
 	return text.ListSome(names, 3)
 }
