@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
@@ -116,23 +115,7 @@ func identityFromBackup(st *state, backup *store.Snapshot) (*pki.Identity, error
 		st.DataPathPort = uint16(s.DataPathPort)
 	}
 
-	key, csr, err := pki.NewRequest()
-	if err != nil {
-		return nil, err
-	}
-
-	subject := pki.Peer{
-		SwarmID:  st.SwarmID,
-		NodeID:   st.NodeID,
-		Role:     st.Role,
-		SignedAt: 1,
-	}
-	cert, err := pki.Sign(ca, csr, subject, manager.CertValidity(s), time.Now())
-	if err != nil {
-		return nil, fmt.Errorf("the backup's certificate authority: %w", err)
-	}
-
-	id, err := pki.NewIdentity(key, cert, ca.Cert)
+	id, err := newFirstIdentity(st, ca, s.Spec)
 	if err != nil {
 		return nil, fmt.Errorf("the backup's certificate authority: %w", err)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -18,7 +17,6 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/durable"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -65,25 +63,15 @@ func (m *member) announcedBoot(n *localNode) string {
 	return n.describeBoot().ID
 }
 
-// handleBoot serves [rpc.PathBoot].
-func (n *localNode) handleBoot(w http.ResponseWriter, r *http.Request) {
-	if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
-		return
-	}
-
-	var req rpc.BootRequest
-	if !rpc.ReadRequest(w, r, &req) {
-		return
-	}
-
+// compareBoot serves [rpc.PathBoot].
+func (n *localNode) compareBoot(_ context.Context, req rpc.BootRequest) (string, error) {
 	own := n.describeBoot().ID
 	if from, err := netip.ParseAddr(req.From); err == nil && req.Boot != own {
 		n.boot.mu.Lock()
 		n.boot.clone, n.boot.cloneAt = from, time.Now()
 		n.boot.mu.Unlock()
 	}
-	rpc.Respond(w, own, nil)
+	return own, nil
 }
 
 // InspectBoot implements [httpapi.Power].

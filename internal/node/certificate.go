@@ -269,11 +269,6 @@ func (n *localNode) renewFromLog(dir string, st *state) (*pki.Identity, error) {
 
 // signOwnCertificate creates a key and a manager certificate, provided that snap lists this node as a manager.
 func signOwnCertificate(snap *store.Snapshot, st *state) (key []byte, resp *rpc.RenewResponse, err error) {
-	s := snap.Swarm()
-	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
-	if s == nil || !ok {
-		return nil, nil, errdefs.ErrNotFound.WithMessage("this manager has no certificate authority")
-	}
 	if n, ok := store.Get[*cluster.Node](snap, st.NodeID); !ok || n.Spec.Role != swarm.NodeRoleManager {
 		return nil, nil, errdefs.ErrNotFound.WithMessage("node " + st.NodeID + " is not a manager of this swarm")
 	}
@@ -283,12 +278,6 @@ func signOwnCertificate(snap *store.Snapshot, st *state) (key []byte, resp *rpc.
 		return nil, nil, err
 	}
 
-	subject := pki.Peer{
-		SwarmID:  st.SwarmID,
-		NodeID:   st.NodeID,
-		Role:     swarm.NodeRoleManager,
-		SignedAt: snap.Index(),
-	}
-	cert, err := pki.Sign(ca, csr, subject, manager.CertValidity(s), time.Now())
-	return key, &rpc.RenewResponse{Cert: cert, Role: swarm.NodeRoleManager, Root: ca.Cert}, err
+	signed, err := manager.SignCertificate(snap, csr, st.NodeID, swarm.NodeRoleManager)
+	return key, &signed, err
 }

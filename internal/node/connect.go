@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/containerd/errdefs"
+
 	"shoal.dev/shoal/internal/agent"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -152,16 +154,20 @@ func (m *member) callerFor(addr string) callFunc {
 	}
 }
 
+// callOwnManager sends a request over the agent's link.
+func (m *member) callOwnManager(ctx context.Context, path string, in, out any) error {
+	l := m.link.Load()
+	if l == nil {
+		return errdefs.ErrUnavailable.WithMessage("there is no connection to a manager")
+	}
+	return rpc.Post(ctx, l.Client(), path, in, out)
+}
+
 // callAnyManager sends a request to some manager. A worker uses its agent's link. A manager tries the others before
 // itself, because after a demotion it may no longer know the leader.
 func (m *member) callAnyManager(ctx context.Context, path string, in, out any) error {
 	if m.manager == nil {
-		l := m.link.Load()
-		if l == nil {
-			return errors.New("there is no connection to a manager")
-		}
-
-		return rpc.Post(ctx, l.Client(), path, in, out)
+		return m.callOwnManager(ctx, path, in, out)
 	}
 
 	var errs []error

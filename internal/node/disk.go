@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"shoal.dev/shoal/internal/lib/diskbudget"
 	"shoal.dev/shoal/internal/node/diskcleanup"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -115,11 +113,6 @@ func (m *member) askOldImages(ctx context.Context, ids []string) (old []string, 
 	ctx, cancel := context.WithTimeout(ctx, oldImagesTimeout)
 	defer cancel()
 
-	l := m.link.Load()
-	if l == nil {
-		return nil, errdefs.ErrUnavailable.WithMessage("there is no connection to a manager")
-	}
-
-	err = rpc.Post(ctx, l.Client(), rpc.PathOldImages, ids, &old)
+	err = m.callOwnManager(ctx, rpc.PathOldImages, ids, &old)
 	return old, err
 }

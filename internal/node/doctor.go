@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -347,16 +346,9 @@ func (n *localNode) clockOffsets(ctx context.Context, m *member) []doctor.Clock 
 
 // Health reports the state of the swarm's managers. This node must be one of them.
 func (n *localNode) Health(ctx context.Context) (*shoalapi.SwarmHealth, error) {
-	m := n.member.Load()
-	suspended := n.suspended.Load()
-	switch {
-	case suspended != nil:
-		return nil, errdefs.ErrUnavailable.WithMessage(suspended.suspensionReason())
-	case m == nil:
-		return nil, errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
-	case m.manager == nil:
-		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	m, err := n.requireManager()
+	if err != nil {
+		return nil, err
 	}
-
-	return m.manager.Health(ctx)
+	return m.Health(ctx)
 }

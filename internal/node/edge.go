@@ -10,7 +10,6 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/overlay"
 	"shoal.dev/shoal/internal/node/previewcall"
@@ -75,23 +74,18 @@ func (b edgeBackend) CheckEdge(ctx context.Context) (*cluster.EdgeStatus, error)
 	return status, nil
 }
 
-func (n *localNode) handleEdgeHealth(w http.ResponseWriter, r *http.Request) {
-	if n.admitToEdge(w, r) {
+func (n *localNode) handleEdgeHealth(w http.ResponseWriter, _ *http.Request) {
+	if n.requireEdge(w) {
 		rpc.Respond(w, n.machine.Edge.Health(), nil)
 	}
 }
 
-// admitToEdge reports whether a peer's request may use this node's edge. If not, it responds.
-func (n *localNode) admitToEdge(w http.ResponseWriter, r *http.Request) bool {
-	switch p, ok := link.PeerFrom(r.Context()); {
-	case !ok || !n.isManagerPeer(p):
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
-	case n.machine.Edge == nil:
+// requireEdge reports whether this node has an edge. If not, it responds.
+func (n *localNode) requireEdge(w http.ResponseWriter) bool {
+	if n.machine.Edge == nil {
 		rpc.Respond(w, nil, errdefs.ErrNotImplemented.WithMessage("this machine has no edge"))
-	default:
-		return true
 	}
-	return false
+	return n.machine.Edge != nil
 }
 
 // newPreviewServer has a preview's connections served by this node's edge, or else by another node's.
@@ -112,7 +106,7 @@ func (n *localNode) newPreviewServer(ownEdge overlay.PreviewServer) overlay.Prev
 }
 
 func (n *localNode) handlePreviewCall(w http.ResponseWriter, r *http.Request) {
-	if !n.admitToEdge(w, r) {
+	if !n.requireEdge(w) {
 		return
 	}
 	if err := previewcall.Receive(w, r, n.machine.Edge.PassPreviewConn); err != nil {

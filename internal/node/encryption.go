@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"time"
 
@@ -15,9 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/wait"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/monitor/doctor"
-	"shoal.dev/shoal/internal/node/rpc"
 )
 
 // tunnelAddr returns the address at which the node's tunnels end.
@@ -47,23 +44,13 @@ func (n *localNode) initEncryption(spec *swarm.Spec, st *state) error {
 			"To send plain text between nodes, give shoal the flag --encrypt=false", addr, failure))
 }
 
-// handleSwitchCheck serves [rpc.PathSwitchCheck].
-func (n *localNode) handleSwitchCheck(w http.ResponseWriter, r *http.Request) {
-	if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
-		return
-	}
-
-	var step cluster.SwitchStep
-	if !rpc.ReadRequest(w, r, &step) {
-		return
-	}
-
+// checkSwitch serves [rpc.PathSwitchCheck].
+func (n *localNode) checkSwitch(_ context.Context, step cluster.SwitchStep) error {
 	err := n.kernel.CheckSwitch(step)
 	if err != nil && !errdefs.IsUnavailable(err) {
-		err = errdefs.ErrFailedPrecondition.WithMessage(err.Error())
+		return errdefs.ErrFailedPrecondition.WithMessage(err.Error())
 	}
-	rpc.Respond(w, struct{}{}, err)
+	return err
 }
 
 // knownEncryption returns the swarm's plain networks and public nodes. A worker knows only its own networks, and

@@ -43,28 +43,7 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 		return "", err
 	}
 
-	key, csr, err := pki.NewRequest()
-	if err != nil {
-		return "", err
-	}
-
-	validity := r.Spec.CAConfig.NodeCertExpiry
-	if validity == 0 {
-		validity = pki.DefaultValidity
-	}
-
-	subject := pki.Peer{
-		SwarmID:  st.SwarmID,
-		NodeID:   st.NodeID,
-		Role:     st.Role,
-		SignedAt: 1,
-	}
-	cert, err := pki.Sign(ca, csr, subject, validity, time.Now())
-	if err != nil {
-		return "", err
-	}
-
-	id, err := pki.NewIdentity(key, cert, ca.Cert)
+	id, err := newFirstIdentity(st, ca, r.Spec)
 	if err != nil {
 		return "", err
 	}
@@ -92,6 +71,26 @@ func (n *localNode) Init(ctx context.Context, r swarm.InitRequest) (string, erro
 	}
 
 	return st.NodeID, nil
+}
+
+// newFirstIdentity returns the key and the certificate of the manager that creates or restores a swarm.
+func newFirstIdentity(st *state, ca *cluster.Authority, spec swarm.Spec) (*pki.Identity, error) {
+	key, csr, err := pki.NewRequest()
+	if err != nil {
+		return nil, err
+	}
+
+	subject := pki.Peer{
+		SwarmID:  st.SwarmID,
+		NodeID:   st.NodeID,
+		Role:     st.Role,
+		SignedAt: 1,
+	}
+	cert, err := pki.Sign(ca, csr, subject, manager.CertValidity(spec), time.Now())
+	if err != nil {
+		return nil, err
+	}
+	return pki.NewIdentity(key, cert, ca.Cert)
 }
 
 // planInit checks and completes a request. It returns the first manager's state and the routing mesh's subnet.

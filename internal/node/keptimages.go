@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
 	"github.com/containerd/errdefs"
 
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/protocol"
-	"shoal.dev/shoal/internal/node/rpc"
 )
 
 // maxPullFailure limits the characters of a pull's error, which quotes the registry and must fit into a response.
@@ -24,20 +21,6 @@ func (n *localNode) describeImage(ctx context.Context, ref string) (*engine.Stor
 		return nil, errdefs.ErrNotFound
 	}
 	return n.machine.Kept.DescribeImage(ctx, ref)
-}
-
-// handleDescribeImage serves [rpc.PathDescribeImage] to a manager.
-func (n *localNode) handleDescribeImage(w http.ResponseWriter, r *http.Request) {
-	if p, _ := link.PeerFrom(r.Context()); !n.isManagerPeer(p) {
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask for a node's images"))
-		return
-	}
-
-	var ref string
-	if rpc.ReadRequest(w, r, &ref) {
-		stored, err := n.describeImage(r.Context(), ref)
-		rpc.Respond(w, stored, err)
-	}
 }
 
 // pullImage pulls an image for a rollout, unless this node has it. It returns an error only if the node cannot try.
@@ -53,20 +36,6 @@ func (n *localNode) pullImage(ctx context.Context, image protocol.Image) (contro
 		return control.PullResult{}, err
 	}
 	return control.PullResult{Failure: fmt.Sprintf("%.*s", maxPullFailure, err), IsAbsent: errdefs.IsNotFound(err)}, nil
-}
-
-// handlePullImage serves [rpc.PathPullImage] to a manager.
-func (n *localNode) handlePullImage(w http.ResponseWriter, r *http.Request) {
-	if p, _ := link.PeerFrom(r.Context()); !n.isManagerPeer(p) {
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may have a node pull an image"))
-		return
-	}
-
-	var image protocol.Image
-	if rpc.ReadRequest(w, r, &image) {
-		result, err := n.pullImage(r.Context(), image)
-		rpc.Respond(w, result, err)
-	}
 }
 
 // fetchBlobs is the [engine.FetchFunc] that asks other nodes.

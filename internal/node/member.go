@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sync/errgroup"
 
@@ -96,6 +97,20 @@ func (n *localNode) manager() *manager.Manager {
 	}
 
 	return nil
+}
+
+// requireManager returns the running manager, or the reason why this node is not one.
+func (n *localNode) requireManager() (*manager.Manager, error) {
+	switch m, suspended := n.member.Load(), n.suspended.Load(); {
+	case suspended != nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(suspended.suspensionReason())
+	case m == nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
+	case m.manager == nil:
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
+	default:
+		return m.manager, nil
+	}
 }
 
 // resumeMembership starts the membership saved by the daemon's previous run, if any.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"net/http"
 	"path/filepath"
 	"time"
 
@@ -17,11 +16,9 @@ import (
 	"shoal.dev/shoal/internal/control/stack"
 	"shoal.dev/shoal/internal/lib/heap"
 	"shoal.dev/shoal/internal/lib/usage"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/monitor/prometheus"
-	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -53,10 +50,8 @@ func (u *usageRecorder) record(ctx context.Context, round usage.Round) {
 	report.Node[usage.TaskCount] = usage.Value(len(round.Tasks))
 	u.previous = sample
 
-	if l := u.member.link.Load(); l != nil {
-		if err := rpc.Post(ctx, l.Client(), rpc.PathUsage, report, nil); err != nil {
-			u.node.log.Debug("cannot report the node's resource usage", "error", err)
-		}
+	if err := u.member.callOwnManager(ctx, rpc.PathUsage, report, nil); err != nil {
+		u.node.log.Debug("cannot report the node's resource usage", "error", err)
 	}
 
 	u.member.history.Add(usage.Tasks, round.Start, round.Tasks)
@@ -84,7 +79,7 @@ func newLimits(c *usage.Counters, disk doctor.Disk, id *pki.Identity) *usage.Lim
 
 // Metrics implements [httpapi.Metrics].
 func (n *localNode) Metrics(ctx context.Context, q usage.Query) (*usage.Result, error) {
-	m, err := n.managerForMetrics(ctx)
+	m, err := n.requireManager()
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +88,7 @@ func (n *localNode) Metrics(ctx context.Context, q usage.Query) (*usage.Result, 
 
 // Requests implements [httpapi.Metrics].
 func (n *localNode) Requests(ctx context.Context, service string) (*shoalapi.Requests, error) {
-	m, err := n.managerForMetrics(ctx)
+	m, err := n.requireManager()
 	if err != nil {
 		return nil, err
 	}
@@ -108,28 +103,13 @@ func (n *localNode) Requests(ctx context.Context, service string) (*shoalapi.Req
 	return m.Requests(ctx, s.ID)
 }
 
-func (n *localNode) managerForMetrics(ctx context.Context) (*manager.Manager, error) {
-	if m := n.manager(); m != nil {
-		return m, nil
-	}
-	if _, err := n.control.Swarm(ctx); err != nil { // explains why the node is no manager
-		return nil, err
-	}
-	return nil, errdefs.ErrUnavailable.WithMessage(control.NotManager)
-}
-
-func (n *localNode) handleTaskHistory(w http.ResponseWriter, r *http.Request) {
+// queryTaskHistory serves [rpc.PathTaskHistory].
+func (n *localNode) queryTaskHistory(ctx context.Context, q usage.Query) ([]usage.Series, error) {
 	m := n.member.Load()
-	if p, ok := link.PeerFrom(r.Context()); !ok || m == nil || !n.isManagerPeer(p) {
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
-		return
+	if m == nil {
+		return nil, errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
 	}
-
-	var q usage.Query
-	if rpc.ReadRequest(w, r, &q) {
-		series, err := m.history.Query(r.Context(), q)
-		rpc.Respond(w, series, err)
-	}
+	return m.history.Query(ctx, q)
 }
 
 // listenMetrics opens the port for Prometheus, if one is configured, and returns the function that serves it.

@@ -12,10 +12,8 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/engine/ledger"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/network/local"
 	"shoal.dev/shoal/internal/node/manager"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -218,11 +216,6 @@ func (n *localNode) changeSwarmNetwork(ctx context.Context, change manager.Netwo
 
 // handleNetworkReport checks and repairs this node's networks on behalf of a manager.
 func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) {
-	if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
-		return
-	}
-
 	m := n.member.Load()
 	if m == nil || m.agent.Load() == nil {
 		rpc.Respond(w, nil, errdefs.ErrUnavailable.WithMessage("the node's agent is not running yet"))
@@ -243,10 +236,9 @@ func (n *localNode) handleNetworkReport(w http.ResponseWriter, r *http.Request) 
 
 // CheckNetworks implements [httpapi.Maintenance].
 func (n *localNode) CheckNetworks(ctx context.Context, ref string) (*shoalapi.NetworkCheck, error) {
-	m := n.manager()
-	if m == nil {
-		_, err := n.control.Networks(ctx)
-		return nil, cmp.Or(err, errdefs.ErrUnavailable.WithMessage(control.NotManager))
+	m, err := n.requireManager()
+	if err != nil {
+		return nil, err
 	}
 
 	return m.CheckNetworks(ctx, ref)

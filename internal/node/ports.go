@@ -15,7 +15,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -31,11 +30,6 @@ func (n *localNode) Ports(ctx context.Context) (*shoalapi.Ports, error) {
 }
 
 func (n *localNode) handlePortReport(w http.ResponseWriter, r *http.Request) {
-	if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
-		rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
-		return
-	}
-
 	containers, err := n.listPlainContainerPorts(r.Context())
 	if err != nil {
 		rpc.Respond(w, nil, err)

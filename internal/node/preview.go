@@ -14,7 +14,6 @@ import (
 	"shoal.dev/shoal/internal/api/httpapi"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/volume/restic"
@@ -76,16 +75,8 @@ func (n *localNode) PreviewRestore(
 	}
 
 	what := fmt.Sprintf("This node would be the only manager of the backup's %s and %s.",
-		countRecords[*cluster.Service](snap, "service"), countRecords[*cluster.Node](snap, "node"))
+		text.Count(snap.Count(cluster.KindService), "service"), text.Count(snap.Count(cluster.KindNode), "node"))
 	return describeFounding("restore", st, what, portNotChecked), nil
-}
-
-func countRecords[T cluster.Object](snap *store.Snapshot, noun string) string {
-	count := 0
-	for range store.List[T](snap) {
-		count++
-	}
-	return text.Count(count, noun)
 }
 
 // describeFounding describes the start of a swarm whose only manager has the state st.

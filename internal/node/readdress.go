@@ -10,7 +10,6 @@ import (
 
 	"github.com/containerd/errdefs"
 
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/node/hostaddr"
 )
@@ -73,19 +72,16 @@ func (n *localNode) Readdress(ctx context.Context, addr string) error {
 	return restarted.manager.WaitAddressKnown(ctx)
 }
 
-// checkReaddress returns this manager's membership and addr as IP:PORT.
+// checkReaddress returns this manager's membership and addr as IP:PORT. n.mu must be held.
 func (n *localNode) checkReaddress(addr string) (m *member, advertise string, err error) {
-	m = n.member.Load()
-	switch {
-	case n.suspended.Load() != nil:
-		return nil, "", errdefs.ErrUnavailable.WithMessage(n.suspended.Load().suspensionReason())
-	case m == nil:
-		return nil, "", errdefs.ErrUnavailable.WithMessage(control.NotInSwarm)
-	case m.manager == nil:
-		return nil, "", errdefs.ErrUnavailable.WithMessage(control.NotManager)
-	case addr == "":
+	if _, err := n.requireManager(); err != nil {
+		return nil, "", err
+	}
+	if addr == "" {
 		return nil, "", hostaddr.InvalidAdvertise(addr)
 	}
+
+	m = n.member.Load()
 
 	advertise, err = hostaddr.ResolveAdvertise(addr, m.copyState().ListenAddr)
 	return m, advertise, err

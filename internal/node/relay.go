@@ -23,19 +23,22 @@ import (
 func (n *localNode) linkHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", n.serveTaskLog)
-	mux.HandleFunc("POST "+rpc.PathNetworkReport, n.handleNetworkReport)
-	mux.HandleFunc("POST "+rpc.PathPortReport, n.handlePortReport)
-	mux.HandleFunc("POST "+rpc.PathTunnelWatch, n.withTunnel(watchTunnel))
-	mux.HandleFunc("POST "+rpc.PathTunnelSend, n.withTunnel(sendIntoTunnel))
-	mux.HandleFunc("POST "+rpc.PathSwitchCheck, n.handleSwitchCheck)
-	mux.HandleFunc("POST "+rpc.PathTaskHistory, n.handleTaskHistory)
-	mux.HandleFunc("POST "+rpc.PathEdgeHealth, n.handleEdgeHealth)
-	mux.HandleFunc("POST "+previewcall.Path, n.handlePreviewCall)
+
+	forManagers := func(path string, h http.HandlerFunc) { mux.Handle("POST "+path, n.managersOnly(h)) }
+	forManagers(rpc.PathNetworkReport, n.handleNetworkReport)
+	forManagers(rpc.PathPortReport, n.handlePortReport)
+	forManagers(rpc.PathTunnelWatch, n.withTunnel(watchTunnel))
+	forManagers(rpc.PathTunnelSend, n.withTunnel(sendIntoTunnel))
+	forManagers(rpc.PathSwitchCheck, rpc.Action(n.checkSwitch))
+	forManagers(rpc.PathTaskHistory, rpc.Handler(n.queryTaskHistory))
+	forManagers(rpc.PathEdgeHealth, n.handleEdgeHealth)
+	forManagers(previewcall.Path, n.handlePreviewCall)
+	forManagers(rpc.PathDescribeImage, rpc.Handler(n.describeImage))
+	forManagers(rpc.PathPullImage, rpc.Handler(n.pullImage))
+	forManagers(rpc.PathBoot, rpc.Handler(n.compareBoot))
+	forManagers(rpc.PathDockerPorts, n.handleDockerPorts)
+
 	mux.HandleFunc("POST "+keeper.PathData, n.handleVolumeData)
-	mux.HandleFunc("POST "+rpc.PathDescribeImage, n.handleDescribeImage)
-	mux.HandleFunc("POST "+rpc.PathPullImage, n.handlePullImage)
-	mux.HandleFunc("POST "+rpc.PathBoot, n.handleBoot)
-	mux.HandleFunc("POST "+rpc.PathDockerPorts, n.handleDockerPorts)
 	mux.HandleFunc("POST "+imageshare.PathGrant, n.handleImageShare)
 	mux.HandleFunc("GET "+imageshare.PathBlobs, n.handleImageShare)
 	return link.LongLived(func(w http.ResponseWriter, r *http.Request) {
@@ -46,6 +49,17 @@ func (n *localNode) linkHandler() http.Handler {
 
 		mux.ServeHTTP(w, r)
 	})
+}
+
+// managersOnly rejects requests from peers that are no managers now.
+func (n *localNode) managersOnly(h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
+			rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
+			return
+		}
+		h(w, r)
+	}
 }
 
 // serveTaskLog serves a task's log to a current manager. Its refusal invites a retry, because this node may be about to

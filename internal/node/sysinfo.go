@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"os/exec"
@@ -31,27 +32,17 @@ func detectVersions(ctx context.Context, runtime string) componentVersions {
 
 	// "runc version 1.1.5+ds1\ncommit: ...": the last word of the first line.
 	out, err := exec.CommandContext(ctx, runtime, "--version").Output()
-	if first := strings.Fields(firstLine(string(out))); err == nil && len(first) > 0 {
+	line, _, _ := strings.Cut(string(out), "\n")
+	if first := strings.Fields(line); err == nil && len(first) > 0 {
 		versions.runtime = first[len(first)-1]
 	}
 
 	return versions
 }
 
-func firstLine(s string) string {
-	line, _, _ := strings.Cut(s, "\n")
-	return line
-}
-
 // proxySettings returns the daemon's proxy variables with credentials masked.
 func proxySettings() (http, https, no string) {
-	get := func(name string) string {
-		v := os.Getenv(name)
-		if v == "" {
-			v = os.Getenv(strings.ToLower(name))
-		}
-		return v
-	}
+	get := func(name string) string { return cmp.Or(os.Getenv(name), os.Getenv(strings.ToLower(name))) }
 
 	return withoutPassword(get("HTTP_PROXY")), withoutPassword(get("HTTPS_PROXY")), get("NO_PROXY")
 }

@@ -10,13 +10,9 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/containerd/errdefs"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/lib/wait"
-	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/monitor/doctor"
 	"shoal.dev/shoal/internal/monitor/tunnelcheck"
 	"shoal.dev/shoal/internal/network/probe"
@@ -50,10 +46,9 @@ func (m *member) describeUplink(n *localNode) cluster.Uplink {
 
 // CheckTunnels implements [httpapi.Doctor].
 func (n *localNode) CheckTunnels(ctx context.Context, refs []string, wireGuard bool) ([]shoalapi.Tunnel, error) {
-	m := n.manager()
-	if m == nil {
-		_, err := n.control.Networks(ctx) // says why this node is no manager
-		return nil, cmp.Or(err, errdefs.ErrUnavailable.WithMessage(control.NotManager))
+	m, err := n.requireManager()
+	if err != nil {
+		return nil, err
 	}
 
 	check := manager.TunnelCheck{WireGuard: wireGuard}
@@ -129,14 +124,9 @@ func (m *member) checkOwnTunnels(ctx context.Context, peers []string) (tunnels [
 // tunnelHandler serves a manager's request about one of this node's tunnels.
 type tunnelHandler func(context.Context, http.ResponseWriter, *probe.Tunnel, tunnelcheck.Request)
 
-// withTunnel returns a handler that admits only managers, and finds the tunnel that their request names.
+// withTunnel returns a handler that finds the tunnel that a request names.
 func (n *localNode) withTunnel(serve tunnelHandler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if p, ok := link.PeerFrom(r.Context()); !ok || !n.isManagerPeer(p) {
-			rpc.Respond(w, nil, errdefs.ErrPermissionDenied.WithMessage("only managers may ask this"))
-			return
-		}
-
 		var req tunnelcheck.Request
 		if !rpc.ReadRequest(w, r, &req) {
 			return

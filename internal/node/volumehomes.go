@@ -3,8 +3,6 @@ package node
 import (
 	"context"
 
-	"github.com/containerd/errdefs"
-
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/node/rpc"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -23,11 +21,6 @@ func (b homesBackend) FindVolumeElsewhere(ctx context.Context, name, nodeID stri
 		return b.Control.FindVolumeElsewhere(ctx, name, nodeID)
 	}
 
-	l := m.link.Load()
-	if l == nil {
-		return found, errdefs.ErrUnavailable.WithMessage("there is no connection to a manager")
-	}
-
-	err = rpc.Post(ctx, l.Client(), rpc.PathVolumeHomes, name, &found)
+	err = m.callOwnManager(ctx, rpc.PathVolumeHomes, name, &found)
 	return found, err
 }

@@ -3,12 +3,10 @@ package node
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 
-	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/volume"
 
 	"shoal.dev/shoal/internal/node/rpc"
@@ -20,33 +18,15 @@ const maxVolumeList = 32 << 20
 // listVolumesOn returns the volumes on a node, from its Engine API. It asks with the manager's own rights, and not with
 // those of the person in ctx.
 func (n *localNode) listVolumesOn(ctx context.Context, nodeID string) ([]volume.Volume, error) {
-	m := n.manager()
-	switch {
-	case m == nil:
-		return nil, errdefs.ErrUnavailable.WithMessage("this node is no longer a manager")
-	case nodeID == m.NodeID():
+	if m := n.manager(); m != nil && m.NodeID() == nodeID {
 		return n.engine.Volumes(ctx, nil)
 	}
 
-	transport, err := m.Reach(ctx, nodeID)
-	if err != nil {
-		return nil, err
-	}
-
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+enginePrefix+"/volumes", nil)
-	if err != nil {
-		return nil, err
-	}
-
-	response, err := transport.RoundTrip(request)
+	response, err := n.callEngine(ctx, nodeID, http.MethodGet, "/volumes")
 	if err != nil {
 		return nil, err
 	}
 	defer response.Body.Close()
-
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("listing the volumes of node %s: %s", nodeID, response.Status)
-	}
 
 	var list struct{ Volumes []volume.Volume }
 	err = json.NewDecoder(io.LimitReader(response.Body, maxVolumeList)).Decode(&list)
@@ -59,25 +39,28 @@ func (n *localNode) removeVolumeOn(ctx context.Context, nodeID, name string) err
 		return n.engine.RemoveVolume(ctx, name, true)
 	}
 
-	transport, err := n.reachNode(ctx, nodeID)
+	response, err := n.callEngine(ctx, nodeID, http.MethodDelete, "/volumes/"+url.PathEscape(name)+"?force=true")
 	if err != nil {
 		return err
 	}
+	return response.Body.Close()
+}
 
-	address := "http://node" + enginePrefix + "/volumes/" + url.PathEscape(name) + "?force=true"
-	request, err := http.NewRequestWithContext(ctx, http.MethodDelete, address, nil)
+// callEngine sends a request to the Engine API of another node. Any status but 200 and 204 is an error.
+func (n *localNode) callEngine(ctx context.Context, nodeID, method, path string) (*http.Response, error) {
+	transport, err := n.reachNode(ctx, nodeID)
 	if err != nil {
-		return err
+		return nil, err
+	}
+	request, err := http.NewRequestWithContext(ctx, method, "http://node"+enginePrefix+path, nil)
+	if err != nil {
+		return nil, err
 	}
 
 	response, err := transport.RoundTrip(request)
-	if err != nil {
-		return err
+	if err == nil && response.StatusCode != http.StatusOK && response.StatusCode != http.StatusNoContent {
+		defer response.Body.Close()
+		return nil, rpc.ReadError(response)
 	}
-	defer response.Body.Close()
-
-	if response.StatusCode != http.StatusNoContent {
-		return rpc.ReadError(response)
-	}
-	return nil
+	return response, err
 }

@@ -5,6 +5,7 @@
 package config
 
 import (
+	"cmp"
 	"encoding/json"
 	"flag"
 	"log/slog"
@@ -274,13 +275,7 @@ func (c *Config) ToolsSocket() string {
 func (c *Config) ManagesFirewall() bool { return c.Firewall == manageFirewall }
 
 // DefaultLogDriver returns the log driver of containers that specify none.
-func (c *Config) DefaultLogDriver() string {
-	if c.LogDriver == "" {
-		return "json-file"
-	}
-
-	return c.LogDriver
-}
+func (c *Config) DefaultLogDriver() string { return cmp.Or(c.LogDriver, "json-file") }
 
 // LabelMap returns the engine labels as a map.
 func (c *Config) LabelMap() map[string]string {

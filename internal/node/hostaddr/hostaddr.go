@@ -13,6 +13,7 @@ import (
 
 	"github.com/containerd/errdefs"
 
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/network"
 )
 
@@ -27,8 +28,8 @@ const (
 	msgInvalidDataPath = "data path address must be a non-zero IP address or network interface (without a port number)"
 )
 
-func invalidAddress(text, value string) error {
-	return errdefs.ErrInvalidArgument.WithMessage(text + ": " + strconv.Quote(value))
+func invalidAddress(message, value string) error {
+	return errdefs.ErrInvalidArgument.WithMessage(message + ": " + strconv.Quote(value))
 }
 
 // InvalidAdvertise returns Docker's error for an unusable advertise address.
@@ -200,9 +201,9 @@ func pickOnlyCandidate(found []candidate) (netip.Addr, error) {
 		return found[0].addr, nil
 	}
 
-	text := "could not find the system's IP address"
+	message := "could not find the system's IP address"
 	if len(found) > 1 {
-		text = "could not choose an IP address to advertise since this system has multiple addresses "
+		message = "could not choose an IP address to advertise since this system has multiple addresses "
 		sameInterface := true
 		var addrs []netip.Addr
 		for _, c := range found {
@@ -211,31 +212,22 @@ func pickOnlyCandidate(found []candidate) (netip.Addr, error) {
 		}
 
 		if sameInterface {
-			text += fmt.Sprintf("on interface %s (%s)", found[0].iface, joinAnd(addrs))
+			message += fmt.Sprintf("on interface %s (%s)", found[0].iface, joinAnd(addrs))
 		} else {
-			text += fmt.Sprintf("on different interfaces (%s)", joinAnd(found))
+			message += fmt.Sprintf("on different interfaces (%s)", joinAnd(found))
 		}
 	}
 
-	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(text)
+	return netip.Addr{}, errdefs.ErrInvalidArgument.WithMessage(message)
 }
 
 // joinAnd formats a list as "a, b and c".
 func joinAnd[T fmt.Stringer](all []T) string {
-	var b strings.Builder
-	for i, v := range all {
-		switch i {
-		case 0:
-		case len(all) - 1:
-			b.WriteString(" and ")
-		default:
-			b.WriteString(", ")
-		}
-
-		b.WriteString(v.String())
+	var names []string
+	for _, v := range all {
+		names = append(names, v.String())
 	}
-
-	return b.String()
+	return text.List(names)
 }
 
 // usableAddrs returns the interface's IPv4 addresses or, if it has none, its IPv6 addresses, as Docker does. It skips

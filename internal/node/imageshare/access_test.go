@@ -223,7 +223,7 @@ func TestTheLeadersLinesAreBounded(t *testing.T) {
 	for i := range maxLines + 10 {
 		l.withLine(fmt.Sprint("app@", i), func(*line) {})
 	}
-	if len(l.lines) != maxLines || len(l.usedAt) != maxLines {
-		t.Errorf("got %d lines and %d times, want %d", len(l.lines), len(l.usedAt), maxLines)
+	if len(l.lines) != maxLines {
+		t.Errorf("got %d lines, want %d", len(l.lines), maxLines)
 	}
 }

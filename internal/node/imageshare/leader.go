@@ -36,19 +36,13 @@ type Leader struct {
 	reach func(ctx context.Context, nodeID string) (http.RoundTripper, error)
 
 	mu      sync.Mutex
-	lines   map[string]*line     // by lineKey
-	usedAt  map[string]time.Time // of each line
+	lines   map[string]*line // by lineKey
 	sweptAt time.Time
 }
 
 // NewLeader returns a Leader that calls nodes over the transports of reach.
 func NewLeader(s *store.Store, reach func(ctx context.Context, nodeID string) (http.RoundTripper, error)) *Leader {
-	return &Leader{
-		store:  s,
-		reach:  reach,
-		lines:  map[string]*line{},
-		usedAt: map[string]time.Time{},
-	}
+	return &Leader{store: s, reach: reach, lines: map[string]*line{}}
 }
 
 // Serve serves a request of the node nodeID, which the caller has authenticated.
@@ -107,7 +101,7 @@ func (l *Leader) endFetch(_ context.Context, node *cluster.Node, req endedReques
 
 	if known := l.lines[lineKey(req.Ref)]; known != nil {
 		known.end(node.ID, req.OK)
-		l.usedAt[lineKey(req.Ref)] = time.Now()
+		known.usedAt = time.Now()
 	}
 	return nil, nil
 }
@@ -127,8 +121,7 @@ func (l *Leader) withLine(ref string, f func(*line)) {
 
 	if time.Since(l.sweptAt) > lineLifetime {
 		l.sweptAt = time.Now()
-		maps.DeleteFunc(l.usedAt, func(_ string, at time.Time) bool { return time.Since(at) > lineLifetime })
-		maps.DeleteFunc(l.lines, func(key string, _ *line) bool { return l.usedAt[key].IsZero() })
+		maps.DeleteFunc(l.lines, func(_ string, known *line) bool { return time.Since(known.usedAt) > lineLifetime })
 	}
 
 	key := lineKey(ref)
@@ -137,7 +130,7 @@ func (l *Leader) withLine(ref string, f func(*line)) {
 		l.lines[key] = newLine()
 	}
 
-	l.usedAt[key] = time.Now()
+	l.lines[key].usedAt = time.Now()
 	f(l.lines[key])
 }
 
@@ -149,7 +142,6 @@ func (l *Leader) makeRoom() {
 		}
 
 		delete(l.lines, key)
-		delete(l.usedAt, key)
 	}
 }
 

@@ -3,6 +3,7 @@ package imageshare
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"shoal.dev/shoal/internal/lib/order"
 )
@@ -19,6 +20,7 @@ const (
 type line struct {
 	members map[string]*member // by node ID
 	joined  int                // counts the positions given out
+	usedAt  time.Time          // set by the [Leader]
 }
 
 // place describes a node as far as the choice of sources depends on it.

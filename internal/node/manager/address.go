@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -22,7 +21,6 @@ import (
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/node/hostaddr"
-	"shoal.dev/shoal/internal/node/rpc"
 )
 
 const (
@@ -68,14 +66,10 @@ func (m *Manager) AnnounceAddress(ctx context.Context, addr string) error {
 	return errors.Join(errs...)
 }
 
-func (m *Manager) handleAddress(w http.ResponseWriter, r *http.Request) {
-	var req addressRequest
-	if !rpc.ReadRequest(w, r, &req) {
-		return
-	}
-
+// recordAddress runs setAddress on the leader.
+func (m *Manager) recordAddress(ctx context.Context, req addressRequest) error {
 	set := func(ctx context.Context) error { return m.setAddress(ctx, req) }
-	rpc.Respond(w, struct{}{}, m.runOnLeader(r.Context(), set, pathAddress, req, nil))
+	return m.runOnLeader(ctx, set, pathAddress, req, nil)
 }
 
 // setAddress verifies a manager's new address and updates Raft and its record. It must run on the leader.
@@ -166,17 +160,12 @@ func (m *Manager) WaitAddressKnown(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, addressChangeTimeout)
 	defer cancel()
 
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-
 	for {
 		if addr, ok := m.raftAddr(); ok && addr == m.cfg.AdvertiseAddr && m.readBarrier(ctx) == nil {
 			return nil
 		}
 
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if wait.Sleep(ctx, leaderPollInterval) != nil {
 			return errdefs.ErrUnavailable.WithMessage(fmt.Sprintf(
 				"this manager now uses the address %s but has not reached a quorum yet: it keeps trying",
 				m.cfg.AdvertiseAddr))

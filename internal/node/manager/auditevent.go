@@ -2,13 +2,11 @@ package manager
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
-	"shoal.dev/shoal/internal/node/rpc"
 )
 
 const (
@@ -35,12 +33,5 @@ func (m *Manager) RecordEvent(ctx context.Context, event audit.Limited) {
 	if err := m.runOnLeader(ctx, local, pathAuditEvent, &event, &struct{}{}); err != nil {
 		e := event.Entry
 		m.log.Warn("cannot write to the audit log", "who", e.Who, "action", e.Action, "object", e.Object, "error", err)
-	}
-}
-
-func (m *Manager) handleAuditEvent(w http.ResponseWriter, r *http.Request) {
-	var event audit.Limited
-	if rpc.ReadRequest(w, r, &event) {
-		rpc.Respond(w, struct{}{}, m.cfg.Control.RecordEvent(r.Context(), event))
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -109,16 +110,10 @@ func (m *Manager) WaitLeading(ctx context.Context) error {
 }
 
 func (m *Manager) waitElected(ctx context.Context) error {
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-
 	for !m.raft.IsLeader() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := wait.Sleep(ctx, 5*time.Millisecond); err != nil {
+			return err
 		}
 	}
-
 	return nil
 }

@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"time"
@@ -30,8 +31,8 @@ func (m *Manager) handleRenew(w http.ResponseWriter, r *http.Request) {
 	req.NodeID = peer.NodeID // a node can only renew its own certificate
 
 	var resp rpc.RenewResponse
-	sign := func(context.Context) (err error) {
-		resp, err = m.signRenewal(req)
+	sign := func(ctx context.Context) (err error) {
+		resp, err = m.signRenewal(ctx, req)
 		return err
 	}
 
@@ -39,23 +40,11 @@ func (m *Manager) handleRenew(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, resp, err)
 }
 
-func (m *Manager) handleReissue(w http.ResponseWriter, r *http.Request) {
-	var req rpc.RenewRequest
-	if !rpc.ReadRequest(w, r, &req) {
-		return
-	}
-
-	resp, err := m.signRenewal(req)
-	rpc.Respond(w, resp, err)
-}
-
 // signRenewal signs a member's new certificate. It must run on the leader.
-func (m *Manager) signRenewal(req rpc.RenewRequest) (rpc.RenewResponse, error) {
+func (m *Manager) signRenewal(_ context.Context, req rpc.RenewRequest) (rpc.RenewResponse, error) {
 	snap := m.store.Snapshot()
-	s := snap.Swarm()
-	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
-	node, member := store.Get[*cluster.Node](snap, req.NodeID)
-	if s == nil || !ok || !member {
+	node, member := snap.Node(req.NodeID)
+	if !member {
 		return rpc.RenewResponse{}, errdefs.ErrPermissionDenied.WithMessage(
 			"node " + req.NodeID + " is not a member of this swarm")
 	}
@@ -67,25 +56,31 @@ func (m *Manager) signRenewal(req rpc.RenewRequest) (rpc.RenewResponse, error) {
 		role = swarm.NodeRoleManager
 	}
 
+	return SignCertificate(snap, req.CSR, node.ID, role)
+}
+
+// SignCertificate signs a node's request with the swarm's certificate authority.
+func SignCertificate(snap *store.Snapshot, csr []byte, nodeID string, role swarm.NodeRole) (rpc.RenewResponse, error) {
+	s := snap.Swarm()
+	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
+	if s == nil || !ok {
+		return rpc.RenewResponse{}, errdefs.ErrUnavailable.WithMessage("this manager has no certificate authority")
+	}
+
 	subject := pki.Peer{
 		SwarmID:  s.ID,
-		NodeID:   node.ID,
+		NodeID:   nodeID,
 		Role:     role,
 		SignedAt: snap.Index(),
 	}
-	cert, err := pki.Sign(ca, req.CSR, subject, CertValidity(s), time.Now())
+	cert, err := pki.Sign(ca, csr, subject, CertValidity(s.Spec), time.Now())
 	if err != nil {
 		return rpc.RenewResponse{}, errdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
-
 	return rpc.RenewResponse{Cert: cert, Role: role, Root: ca.Cert}, nil
 }
 
 // CertValidity returns the lifetime of the swarm's node certificates.
-func CertValidity(s *cluster.Swarm) time.Duration {
-	if v := s.Spec.CAConfig.NodeCertExpiry; v != 0 {
-		return v
-	}
-
-	return pki.DefaultValidity
+func CertValidity(spec swarm.Spec) time.Duration {
+	return cmp.Or(spec.CAConfig.NodeCertExpiry, pki.DefaultValidity)
 }

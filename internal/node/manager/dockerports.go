@@ -2,7 +2,6 @@ package manager
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/network/sockets"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -17,12 +16,7 @@ func (m *Manager) listDockerPorts(ctx context.Context, nodeID string) ([]sockets
 		return m.cfg.DockerPorts(), nil
 	}
 
-	transport, err := m.Reach(ctx, nodeID)
-	if err != nil {
-		return nil, err
-	}
-
 	var listeners []sockets.Listener
-	err = rpc.Post(ctx, &http.Client{Transport: transport}, rpc.PathDockerPorts, struct{}{}, &listeners)
+	err := m.callNode(ctx, nodeID, rpc.PathDockerPorts, struct{}{}, &listeners, rpc.MaxBody)
 	return listeners, err
 }

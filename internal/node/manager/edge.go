@@ -3,7 +3,6 @@ package manager
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -56,11 +55,7 @@ func (m *Manager) fetchEdgeHealth(ctx context.Context, nodeID string) httproute.
 	defer cancel()
 
 	var health httproute.Health
-	transport, err := m.Reach(ctx, nodeID)
-	if err == nil {
-		err = rpc.Post(ctx, &http.Client{Transport: transport}, rpc.PathEdgeHealth, struct{}{}, &health)
-	}
-	if err != nil {
+	if err := m.callNode(ctx, nodeID, rpc.PathEdgeHealth, struct{}{}, &health, rpc.MaxBody); err != nil {
 		health.Problem = "its daemon does not respond: " + err.Error()
 	}
 

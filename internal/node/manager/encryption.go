@@ -3,7 +3,6 @@ package manager
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -57,11 +56,7 @@ func (m *Manager) checkSwitchOn(ctx context.Context, nodeID string, step cluster
 	ctx, cancel := context.WithTimeout(ctx, switchCallTimeout)
 	defer cancel()
 
-	transport, err := m.Reach(ctx, nodeID)
-	if err != nil {
-		return err
-	}
-	return rpc.Post(ctx, &http.Client{Transport: transport}, rpc.PathSwitchCheck, step, nil)
+	return m.callNode(ctx, nodeID, rpc.PathSwitchCheck, step, nil, rpc.MaxBody)
 }
 
 // run takes every step that the record asks for, until ctx is done.

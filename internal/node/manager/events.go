@@ -1,6 +1,7 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"strconv"
@@ -102,10 +103,7 @@ func swarmEvent(c store.Event) (engine.Event, bool) {
 	switch record := record.(type) {
 	case *cluster.Node:
 		e.Type = string(events.NodeEventType)
-		a["name"] = record.Spec.Name
-		if record.Spec.Name == "" {
-			a["name"] = record.Description.Hostname
-		}
+		a["name"] = cmp.Or(record.Spec.Name, record.Description.Hostname)
 
 		if old, _ := c.Old.(*cluster.Node); old != nil && c.New != nil {
 			a.addNodeChanges(old, record)
@@ -152,7 +150,7 @@ func (a eventAttributes) addNodeChanges(old, cur *cluster.Node) {
 }
 
 func (a eventAttributes) addServiceChanges(old, cur *cluster.Service) {
-	a.addIfChanged("image", serviceImage(old), serviceImage(cur))
+	a.addIfChanged("image", cluster.ImageOf(&old.Spec), cluster.ImageOf(&cur.Spec))
 	if o, n := old.Spec.Mode.Replicated, cur.Spec.Mode.Replicated; o != nil && n != nil {
 		a.addIfChanged("replicas", strconv.FormatUint(old.Replicas(), 10), strconv.FormatUint(cur.Replicas(), 10))
 		if st := cur.Scale; st != nil && len(st.Decisions) > 0 && old.Replicas() != cur.Replicas() {
@@ -169,12 +167,4 @@ func (a eventAttributes) addServiceChanges(old, cur *cluster.Service) {
 	} else {
 		a.addIfChanged("updatestate", string(old.UpdateStatus.State), string(cur.UpdateStatus.State))
 	}
-}
-
-func serviceImage(s *cluster.Service) string {
-	if c := s.Spec.TaskTemplate.ContainerSpec; c != nil {
-		return c.Image
-	}
-
-	return ""
 }

@@ -99,18 +99,12 @@ func (m *Manager) handleFollowLog(w http.ResponseWriter, r *http.Request) {
 // newHooks returns the handler of the stacks' webhooks.
 func (m *Manager) newHooks() http.Handler {
 	return follow.Hooks{Store: m.store, Hurry: func(ctx context.Context, stack string) error {
-		local := func(context.Context) error {
-			m.follower.Hurry(stack)
-			return nil
-		}
+		local := func(ctx context.Context) error { return m.hurry(ctx, stack) }
 		return m.runOnLeader(ctx, local, pathHurry, &stack, &struct{}{})
 	}}
 }
 
-func (m *Manager) handleHurry(w http.ResponseWriter, r *http.Request) {
-	var stackName string
-	if rpc.ReadRequest(w, r, &stackName) {
-		m.follower.Hurry(stackName)
-		rpc.Respond(w, struct{}{}, nil)
-	}
+func (m *Manager) hurry(_ context.Context, stack string) error {
+	m.follower.Hurry(stack)
+	return nil
 }

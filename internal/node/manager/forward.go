@@ -98,12 +98,6 @@ func readLeaderResponse(resp *http.Response) error {
 
 // handleForwarded serves a request that a follower forwarded. It is never forwarded again.
 func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
-	p, ok := link.PeerFrom(r.Context())
-	if !ok || !m.IsManager(p) {
-		http.Error(w, "only managers forward requests", http.StatusForbidden)
-		return
-	}
-
 	r.URL.Path = strings.TrimPrefix(r.URL.Path, apiPrefix)
 	if !httpapi.NeedsOf(r).Leader {
 		http.Error(w, notASwarmWrite, http.StatusForbidden)
@@ -116,6 +110,6 @@ func (m *Manager) handleForwarded(w http.ResponseWriter, r *http.Request) {
 	}
 
 	m.ensureEvents(r.Context())
-	r = r.WithContext(control.WithCalledManager(r.Context(), p.NodeID))
-	m.serveAsLeader(m.cfg.API, w, roles.AdoptHeader(once.AdoptHeader(r), m.store.Snapshot))
+	caller, _ := link.PeerFrom(r.Context())
+	m.serveAsLeader(m.cfg.API, w, r.WithContext(control.WithCalledManager(r.Context(), caller.NodeID)))
 }

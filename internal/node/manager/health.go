@@ -1,11 +1,11 @@
 package manager
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -240,11 +240,7 @@ func assessHealth(
 	tunnels := tunnelProblems(snap)
 	h.Reasons, h.BrokenTunnels = append(h.Reasons, tunnels...), len(tunnels)
 	slices.SortFunc(h.Managers, func(a, b shoalapi.ManagerHealth) int {
-		if a.Hostname != b.Hostname {
-			return strings.Compare(a.Hostname, b.Hostname)
-		}
-
-		return strings.Compare(a.ID, b.ID)
+		return cmp.Or(cmp.Compare(a.Hostname, b.Hostname), cmp.Compare(a.ID, b.ID))
 	})
 
 	h.Status = shoalapi.StatusOK
@@ -320,10 +316,7 @@ func renewalOverdue(r *healthReport, now time.Time) bool {
 
 // managerProblems returns a message for each problem of one manager.
 func managerProblems(m *shoalapi.ManagerHealth) []string {
-	name := m.Hostname
-	if name == "" {
-		name = m.ID
-	}
+	name := cmp.Or(m.Hostname, m.ID)
 
 	if !m.Reachable {
 		return []string{fmt.Sprintf("manager %s at %s cannot be reached", name, m.Addr)}

@@ -148,10 +148,7 @@ func (m *Manager) queryNode(ctx context.Context, n *cluster.Node, q usage.Query)
 	ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
 	defer cancel()
 
-	rt, err := m.Reach(ctx, n.ID)
-	if err == nil {
-		err = rpc.PostLarge(ctx, &http.Client{Transport: rt}, rpc.PathTaskHistory, q, &found, maxNodeQueryResult)
-	}
+	err = m.callNode(ctx, n.ID, rpc.PathTaskHistory, q, &found, maxNodeQueryResult)
 	if err != nil && ctx.Err() != nil {
 		return nil, errors.New("it did not respond within " + nodeQueryTimeout.String())
 	}

@@ -20,7 +20,6 @@ import (
 	"shoal.dev/shoal/internal/cluster/once"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
-	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/node/hostaddr"
 	"shoal.dev/shoal/internal/node/rpc"
@@ -224,33 +223,21 @@ func (m *Manager) newJoinResponse(
 	node *cluster.Node,
 	req *rpc.JoinRequest,
 ) (*rpc.JoinResponse, error) {
-	s := snap.Swarm()
-	now := time.Now()
-	ca, ok := store.Get[*cluster.Authority](snap, cluster.SingletonID)
-	if s == nil || !ok {
-		return nil, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
-	}
-
-	subject := pki.Peer{
-		SwarmID:  s.ID,
-		NodeID:   node.ID,
-		Role:     node.Spec.Role,
-		SignedAt: snap.Index(),
-	}
-	cert, err := pki.Sign(ca, req.CSR, subject, CertValidity(s), now)
+	signed, err := SignCertificate(snap, req.CSR, node.ID, node.Spec.Role)
 	if err != nil {
-		return nil, errdefs.ErrInvalidArgument.WithMessage(err.Error())
+		return nil, err
 	}
 
+	s := snap.Swarm()
 	out := &rpc.JoinResponse{
 		SwarmID:       s.ID,
 		NodeID:        node.ID,
 		Role:          node.Spec.Role,
-		Cert:          cert,
+		Cert:          signed.Cert,
 		AdvertiseAddr: req.AdvertiseAddr,
 		DataPathPort:  uint16(s.DataPathPort),
 		Managers:      m.Managers(),
-		Clock:         now,
+		Clock:         time.Now(),
 	}
 
 	k, ok := store.Get[*cluster.UnlockKey](snap, cluster.SingletonID)

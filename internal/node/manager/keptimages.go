@@ -2,7 +2,6 @@ package manager
 
 import (
 	"context"
-	"net/http"
 
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine"
@@ -16,13 +15,8 @@ func (m *Manager) describeImage(ctx context.Context, nodeID, ref string) (*engin
 		return m.cfg.DescribeImage(ctx, ref)
 	}
 
-	transport, err := m.Reach(ctx, nodeID)
-	if err != nil {
-		return nil, err
-	}
-
 	stored := &engine.StoredImage{}
-	return stored, rpc.Post(ctx, &http.Client{Transport: transport}, rpc.PathDescribeImage, ref, stored)
+	return stored, m.callNode(ctx, nodeID, rpc.PathDescribeImage, ref, stored, rpc.MaxBody)
 }
 
 // pullImage implements [control.PullImageFunc].
@@ -31,12 +25,7 @@ func (m *Manager) pullImage(ctx context.Context, nodeID string, image protocol.I
 		return m.cfg.PullImage(ctx, image)
 	}
 
-	transport, err := m.Reach(ctx, nodeID)
-	if err != nil {
-		return control.PullResult{}, err
-	}
-
 	var result control.PullResult
-	err = rpc.Post(ctx, &http.Client{Transport: transport}, rpc.PathPullImage, image, &result)
+	err := m.callNode(ctx, nodeID, rpc.PathPullImage, image, &result, rpc.MaxBody)
 	return result, err
 }

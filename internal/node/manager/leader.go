@@ -194,20 +194,12 @@ func (m *Manager) WaitForLeader(ctx context.Context, d time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-
-	for {
-		if m.HasLeader() {
-			return true
-		}
-
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+	for !m.HasLeader() {
+		if wait.Sleep(ctx, leaderPollInterval) != nil {
 			return false
 		}
 	}
+	return true
 }
 
 // runOnLeader calls local if this manager is the leader. Otherwise it sends the request in to the leader's endpoint

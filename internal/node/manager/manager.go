@@ -200,9 +200,10 @@ func Open(cfg Config) (*Manager, error) {
 		cfg:        cfg,
 		log:        cfg.Log,
 		store:      store.New(),
-		peers:      newLinkPool(cfg.Identity, cfg.NodeHandler, cfg.Dial, cfg.Log),
 		superseded: make(chan struct{}),
 	}
+	toPeers := link.DialConfig{Identity: cfg.Identity, Handler: cfg.NodeHandler, Dial: cfg.Dial, Log: cfg.Log}
+	m.peers = newLinkPool(toPeers)
 	m.store.SetClock(cfg.Clock)
 	m.dns = &site.Publisher{Store: m.store, Log: cfg.Log, Route53: cfg.Cloud.Route53()}
 	m.registry = m.newRegistry()

@@ -39,13 +39,6 @@ func (m *Manager) handleMove(w http.ResponseWriter, r *http.Request) {
 	rpc.Respond(w, struct{}{}, m.recordMove(r.Context(), mv))
 }
 
-func (m *Manager) handleMoved(w http.ResponseWriter, r *http.Request) {
-	var mv move
-	if rpc.ReadRequest(w, r, &mv) {
-		rpc.Respond(w, struct{}{}, m.recordMove(r.Context(), mv))
-	}
-}
-
 func (m *Manager) recordMove(ctx context.Context, mv move) error {
 	return m.runOnLeader(ctx, func(ctx context.Context) error {
 		_, err := m.store.Update(ctx, mv.apply)

@@ -3,10 +3,6 @@ package manager
 import (
 	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/link/protocol"
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/local"
@@ -119,12 +116,10 @@ func (m *Manager) compareNetwork(
 	ctx, cancel := context.WithTimeout(ctx, networkCheckTimeout)
 	defer cancel()
 
-	tick := time.NewTicker(networkCheckInterval)
-	defer tick.Stop()
-
 	var diffs []network.Finding // from the last poll that the node answered
 	for {
-		report, err := m.fetchNetworkReport(ctx, nodeID)
+		var report rpc.NetworkReport
+		err := m.callNode(ctx, nodeID, rpc.PathNetworkReport, struct{}{}, &report, protocol.MaxFrameBytes)
 		if err != nil && ctx.Err() == nil {
 			return nil, nil, err
 		}
@@ -147,9 +142,7 @@ func (m *Manager) compareNetwork(
 			}
 		}
 
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if wait.Sleep(ctx, networkCheckInterval) != nil {
 			if len(diffs) == 0 {
 				return nil, nil, err
 			}
@@ -157,31 +150,6 @@ func (m *Manager) compareNetwork(
 			return append(found, diffs...), want, nil
 		}
 	}
-}
-
-func (m *Manager) fetchNetworkReport(ctx context.Context, nodeID string) (out rpc.NetworkReport, err error) {
-	transport, err := m.Reach(ctx, nodeID)
-	if err != nil {
-		return out, err
-	}
-
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+rpc.PathNetworkReport, nil)
-	if err != nil {
-		return out, err
-	}
-
-	resp, err := transport.RoundTrip(req)
-	if err != nil {
-		return out, err
-	}
-	defer resp.Body.Close()
-
-	if resp.StatusCode != http.StatusOK {
-		return out, fmt.Errorf("the node responded with %s", resp.Status)
-	}
-
-	err = json.NewDecoder(io.LimitReader(resp.Body, protocol.MaxFrameBytes)).Decode(&out)
-	return out, err
 }
 
 // checkCollector merges the results of concurrent node checks.

@@ -38,7 +38,7 @@ func (c NetworkChange) Apply(ctx context.Context, ctl *control.Control) (id stri
 func (m *Manager) ChangeNetwork(ctx context.Context, change NetworkChange) (id string, err error) {
 	var resp networkResponse
 	apply := func(ctx context.Context) (err error) {
-		resp.ID, err = change.Apply(ctx, m.cfg.Control)
+		resp, err = m.applyNetworkChange(ctx, change)
 		return err
 	}
 
@@ -46,14 +46,9 @@ func (m *Manager) ChangeNetwork(ctx context.Context, change NetworkChange) (id s
 	return resp.ID, err
 }
 
-func (m *Manager) handleNetwork(w http.ResponseWriter, r *http.Request) {
-	var change NetworkChange
-	if !rpc.ReadRequest(w, r, &change) {
-		return
-	}
-
-	id, err := change.Apply(r.Context(), m.cfg.Control)
-	rpc.Respond(w, networkResponse{ID: id}, err)
+func (m *Manager) applyNetworkChange(ctx context.Context, change NetworkChange) (networkResponse, error) {
+	id, err := change.Apply(ctx, m.cfg.Control)
+	return networkResponse{ID: id}, err
 }
 
 // handleAttach serves an [rpc.AttachRequest]. It trusts the NodeID field only from managers, which forward requests.

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
-	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
@@ -14,7 +12,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/link"
-	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/rpc"
 )
 
@@ -30,10 +27,7 @@ func (m *Manager) Call(ctx context.Context, addr, path string, in, out any) erro
 
 // linkPool holds this manager's outgoing links to other managers, one per address.
 type linkPool struct {
-	identity *pki.Holder
-	handler  http.Handler // serves requests that come back over the links
-	dial     link.Dialer
-	log      *slog.Logger
+	config link.DialConfig
 
 	mu     sync.Mutex // never held while blocking
 	byAddr map[string]*pooledLink
@@ -46,14 +40,8 @@ type pooledLink struct {
 	role swarm.NodeRole // in the certificate that this node presented
 }
 
-func newLinkPool(id *pki.Holder, handler http.Handler, dial link.Dialer, log *slog.Logger) *linkPool {
-	return &linkPool{
-		identity: id,
-		handler:  handler,
-		dial:     dial,
-		log:      log,
-		byAddr:   map[string]*pooledLink{},
-	}
+func newLinkPool(config link.DialConfig) *linkPool {
+	return &linkPool{config: config, byAddr: map[string]*pooledLink{}}
 }
 
 // get returns an open link to the manager at addr, dialing if necessary.
@@ -86,7 +74,7 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 	}
 
 	// The peer judges a link by the certificate that opened it, so a new role needs a new link.
-	role := p.identity.Get().Role
+	role := p.config.Identity.Get().Role
 	if pl.link != nil {
 		if pl.link.Err() == nil && pl.role == role {
 			return pl.link, nil
@@ -98,12 +86,7 @@ func (p *linkPool) get(ctx context.Context, addr string) (*link.Link, error) {
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
 
-	l, err := link.Dial(ctx, addr, link.DialConfig{
-		Identity: p.identity,
-		Handler:  p.handler,
-		Dial:     p.dial,
-		Log:      p.log,
-	})
+	l, err := link.Dial(ctx, addr, p.config)
 	if err != nil {
 		return nil, err
 	}
@@ -149,12 +132,7 @@ func (p *linkPool) identify(ctx context.Context, addr string) (nodeID string, er
 	ctx, cancel := context.WithTimeout(ctx, rpc.DialTimeout)
 	defer cancel()
 
-	l, err := link.Dial(ctx, addr, link.DialConfig{
-		Identity: p.identity,
-		Handler:  p.handler,
-		Dial:     p.dial,
-		Log:      p.log,
-	})
+	l, err := link.Dial(ctx, addr, p.config)
 	if err != nil {
 		return "", err
 	}

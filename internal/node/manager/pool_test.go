@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"shoal.dev/shoal/internal/link"
 	"shoal.dev/shoal/internal/link/pki"
 	"shoal.dev/shoal/internal/node/rpc"
 )
@@ -21,7 +22,11 @@ func TestNobodyWaitsForTheEndOfLinks(t *testing.T) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
-		p := newLinkPool(pki.NewHolder(&pki.Identity{}), nil, dial, slog.New(slog.DiscardHandler))
+		p := newLinkPool(link.DialConfig{
+			Identity: pki.NewHolder(&pki.Identity{}),
+			Dial:     dial,
+			Log:      slog.New(slog.DiscardHandler),
+		})
 		dialed, closed := make(chan error, 1), make(chan struct{})
 		go func() {
 			_, err := p.get(t.Context(), "192.0.2.1:2377")

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -67,11 +66,7 @@ func (m *Manager) fetchPortReport(ctx context.Context, n *cluster.Node) (report 
 		return report, errors.New("it is down")
 	}
 
-	transport, err := m.Reach(ctx, n.ID)
-	if err == nil {
-		client := &http.Client{Transport: transport}
-		err = rpc.PostLarge(ctx, client, rpc.PathPortReport, struct{}{}, &report, maxPortReportSize)
-	}
+	err = m.callNode(ctx, n.ID, rpc.PathPortReport, struct{}{}, &report, maxPortReportSize)
 	return report, err
 }
 

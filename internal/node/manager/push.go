@@ -58,12 +58,7 @@ func (m *Manager) registryHandler() http.Handler {
 
 // addPushRoutes adds the routes that the registries of other managers call.
 func (m *Manager) addPushRoutes(mux *http.ServeMux) {
-	mux.Handle("POST "+pathPush, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
-		var p control.Push
-		if rpc.ReadRequest(w, r, &p) {
-			rpc.Respond(w, struct{}{}, m.cfg.Control.PushImage(r.Context(), p))
-		}
-	}))
+	mux.Handle("POST "+pathPush, m.managersOnly(rpc.Action(m.cfg.Control.PushImage)))
 
 	if m.registry != nil {
 		relayed := link.LongLived(m.registry.ServeRelayed)

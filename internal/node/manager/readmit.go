@@ -30,24 +30,14 @@ func (m *Manager) handleReadmit(w http.ResponseWriter, r *http.Request) {
 
 	var resp rpc.RenewResponse
 	err := m.runOnLeader(r.Context(), func(ctx context.Context) (err error) {
-		resp, err = m.readmit(ctx, &req)
+		resp, err = m.readmit(ctx, req)
 		return err
 	}, rpc.PathReadmitForwarded, &req, &resp)
 	rpc.Respond(w, resp, err)
 }
 
-func (m *Manager) handleForwardedReadmit(w http.ResponseWriter, r *http.Request) {
-	var req rpc.ReadmitRequest
-	if !rpc.ReadRequest(w, r, &req) {
-		return
-	}
-
-	resp, err := m.readmit(r.Context(), &req)
-	rpc.Respond(w, resp, err)
-}
-
 // readmit uses up an admin's readmission, and returns the worker's new certificate. It must run on the leader.
-func (m *Manager) readmit(ctx context.Context, req *rpc.ReadmitRequest) (rpc.RenewResponse, error) {
+func (m *Manager) readmit(ctx context.Context, req rpc.ReadmitRequest) (rpc.RenewResponse, error) {
 	ca, ok := store.Get[*cluster.Authority](m.store.Snapshot(), cluster.SingletonID)
 	if !ok {
 		return rpc.RenewResponse{}, errdefs.ErrUnavailable.WithMessage(control.NoLeader)
@@ -77,7 +67,7 @@ func (m *Manager) readmit(ctx context.Context, req *rpc.ReadmitRequest) (rpc.Ren
 	}
 
 	m.log.Info("a node with an expired certificate was readmitted", "node", peer.NodeID, "from", req.From)
-	return m.signRenewal(rpc.RenewRequest{NodeID: peer.NodeID, CSR: req.CSR})
+	return m.signRenewal(ctx, rpc.RenewRequest{NodeID: peer.NodeID, CSR: req.CSR})
 }
 
 // checkReadmission returns an error unless an old key of the node may get a new certificate from this address.

@@ -63,7 +63,7 @@ func TestSupersededManagersRejectWrites(t *testing.T) {
 
 	// The survivor renews them as workers.
 	for _, id := range []string{"m2", "m3"} {
-		r, err := survivor.signRenewal(rpc.RenewRequest{NodeID: id, CSR: newCSR(t)})
+		r, err := survivor.signRenewal(t.Context(), rpc.RenewRequest{NodeID: id, CSR: newCSR(t)})
 		if id == "m2" && (err != nil || r.Role != swarm.NodeRoleWorker) {
 			t.Errorf("%s asks for a certificate: %s, %v", id, r.Role, err)
 		}

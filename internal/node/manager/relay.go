@@ -29,15 +29,11 @@ type linkedResponse struct{ Linked bool }
 
 // addRelayRoutes adds the routes by which managers reach nodes through each other.
 func (m *Manager) addRelayRoutes(mux *http.ServeMux) {
-	mux.Handle("POST "+pathLinked, m.managersOnly(func(w http.ResponseWriter, r *http.Request) {
-		var req linkedRequest
-		if !rpc.ReadRequest(w, r, &req) {
-			return
-		}
-
+	isLinked := func(_ context.Context, req linkedRequest) (linkedResponse, error) {
 		_, ok := m.server.Link(req.NodeID)
-		rpc.Respond(w, linkedResponse{ok}, nil)
-	}))
+		return linkedResponse{ok}, nil
+	}
+	mux.Handle("POST "+pathLinked, m.managersOnly(rpc.Handler(isLinked)))
 
 	mux.Handle(relayPrefix, m.managersOnly(link.LongLived(m.handleRelay)))
 }
@@ -99,6 +95,15 @@ func (t relayTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // reachable manager has a link to the node.
 func (m *Manager) Reach(ctx context.Context, nodeID string) (http.RoundTripper, error) {
 	return m.reachVia(ctx, nodeID, m.Managers())
+}
+
+// callNode sends a request to any node, and reads a response of up to limit bytes; see [rpc.PostLarge].
+func (m *Manager) callNode(ctx context.Context, nodeID, path string, in, out any, limit int64) error {
+	transport, err := m.Reach(ctx, nodeID)
+	if err != nil {
+		return err
+	}
+	return rpc.PostLarge(ctx, &http.Client{Transport: transport}, path, in, out, limit)
 }
 
 func (m *Manager) reachVia(ctx context.Context, nodeID string, managers []swarm.Peer) (http.RoundTripper, error) {

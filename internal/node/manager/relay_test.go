@@ -104,7 +104,7 @@ func TestLogsReachAManagerThroughAnother(t *testing.T) {
 			cfg:   Config{NodeID: name},
 			store: s,
 			log:   log,
-			peers: newLinkPool(holder, nil, nil, log),
+			peers: newLinkPool(link.DialConfig{Identity: holder, Log: log}),
 		}
 		mux := http.NewServeMux()
 		m.addRelayRoutes(mux)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -32,13 +31,8 @@ type resignRequest struct {
 	Forget bool `json:",omitempty"`
 }
 
-func (m *Manager) handleResign(w http.ResponseWriter, r *http.Request) {
-	var req resignRequest
-	if !rpc.ReadRequest(w, r, &req) {
-		return
-	}
-
-	if p, _ := link.PeerFrom(r.Context()); req.NodeID == "" {
+func (m *Manager) acceptResignation(ctx context.Context, req resignRequest) error {
+	if p, _ := link.PeerFrom(ctx); req.NodeID == "" {
 		req.NodeID = p.NodeID
 	}
 
@@ -51,7 +45,7 @@ func (m *Manager) handleResign(w http.ResponseWriter, r *http.Request) {
 		return err
 	}
 
-	rpc.Respond(w, struct{}{}, m.runOnLeader(r.Context(), remove, pathResign, req, nil))
+	return m.runOnLeader(ctx, remove, pathResign, req, nil)
 }
 
 // removeResigned demotes a leaving manager and removes it from the Raft group. It must run on the leader.

@@ -27,16 +27,16 @@ type sessionChange struct {
 	End   string          `json:",omitempty"`
 }
 
-func (c sessionChange) apply(ctx context.Context, ctl *control.Control) error {
+func (m *Manager) applySessionChange(ctx context.Context, c sessionChange) error {
 	if c.Start != nil {
-		return ctl.SignIn(ctx, *c.Start)
+		return m.cfg.Control.SignIn(ctx, *c.Start)
 	}
-	return ctl.EndSessions(ctx, cluster.AccountRequest{Name: c.End})
+	return m.cfg.Control.EndSessions(ctx, cluster.AccountRequest{Name: c.End})
 }
 
 func (m *Manager) newTeamServer() *team.Server {
 	change := func(ctx context.Context, c sessionChange) error {
-		local := func(ctx context.Context) error { return c.apply(ctx, m.cfg.Control) }
+		local := func(ctx context.Context) error { return m.applySessionChange(ctx, c) }
 		return m.runOnLeader(ctx, local, pathSession, &c, &struct{}{})
 	}
 
@@ -54,13 +54,6 @@ func (m *Manager) newTeamServer() *team.Server {
 		Listen:      m.cfg.ListenForTeam,
 		Log:         m.log,
 	})
-}
-
-func (m *Manager) handleSession(w http.ResponseWriter, r *http.Request) {
-	var change sessionChange
-	if rpc.ReadRequest(w, r, &change) {
-		rpc.Respond(w, struct{}{}, change.apply(r.Context(), m.cfg.Control))
-	}
 }
 
 func (m *Manager) handleConsole(w http.ResponseWriter, r *http.Request) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -80,15 +79,6 @@ func (m *Manager) LacksVote() bool {
 func needsVote(id string, known []swarm.Peer, servers []consensus.Server) bool {
 	others := slices.ContainsFunc(known, func(p swarm.Peer) bool { return p.NodeID != id })
 	return others && !slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id && s.Voter })
-}
-
-func (m *Manager) handleVoter(w http.ResponseWriter, r *http.Request) {
-	var req voterRequest
-	if !rpc.ReadRequest(w, r, &req) {
-		return
-	}
-
-	rpc.Respond(w, struct{}{}, m.addVoter(r.Context(), req))
 }
 
 // addVoter adds a manager to the Raft group, after the leader has verified its address.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/containerd/errdefs"
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/lib/wait"
@@ -57,7 +58,7 @@ type Reserve struct {
 	dataRoot string
 	log      *slog.Logger
 
-	turn          chan struct{} // a semaphore that guards the rest
+	turn          *semaphore.Weighted // guards the rest
 	bytes, inodes account
 	lentAt        time.Time
 	isContended   bool
@@ -70,7 +71,7 @@ func Open(dataRoot string, log *slog.Logger) *Reserve {
 	r := &Reserve{
 		dataRoot: dataRoot,
 		log:      log,
-		turn:     make(chan struct{}, 1),
+		turn:     semaphore.NewWeighted(1),
 		bytes:    newAccount(spaceFile(filepath.Join(dir, "space")), portionBytes),
 		inodes:   newAccount(findEmptyFiles(dir), portionInodes),
 	}
@@ -89,11 +90,11 @@ func (r *Reserve) Size() int64 { return r.bytes.target }
 
 // Run creates the reserve, and completes it whenever the disk has room, until ctx is done.
 func (r *Reserve) Run(ctx context.Context) error {
-	for r.lock(ctx) == nil {
+	for r.turn.Acquire(ctx, 1) == nil {
 		if err := r.refill(); err != nil {
 			r.log.Debug("cannot complete the disk reserve", "error", err)
 		}
-		r.unlock()
+		r.turn.Release(1)
 
 		if wait.Sleep(ctx, wait.UntilTick(time.Now(), refillInterval)) != nil {
 			break
@@ -135,10 +136,10 @@ func (r *Reserve) Lend(ctx context.Context, purpose Purpose, op func() error) er
 	if r.Size() == 0 || !r.isDiskFull() {
 		return op()
 	}
-	if err := r.lock(ctx); err != nil {
+	if err := r.turn.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer r.unlock()
+	defer r.turn.Release(1)
 
 	if isExhausted := r.collect(); isExhausted && !r.isContended && time.Since(r.lentAt) < contentionWindow {
 		r.log.Warn("a program keeps filling the full disk: containers are paused while another one starts")
@@ -201,14 +202,3 @@ func (r *Reserve) release(purpose Purpose) {
 		}
 	}
 }
-
-func (r *Reserve) lock(ctx context.Context) error {
-	select {
-	case r.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (r *Reserve) unlock() { <-r.turn }

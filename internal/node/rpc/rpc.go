@@ -28,8 +28,8 @@ import (
 // another manager.
 const DialTimeout = 3 * time.Second
 
-// maxBody limits requests and responses, in bytes. The largest is a certificate request.
-const maxBody = 64 << 10
+// MaxBody limits requests and responses, in bytes. The largest is a certificate request.
+const MaxBody = 64 << 10
 
 // errorBody is the body of an error response. The HTTP status carries the error's class.
 type errorBody struct {
@@ -38,7 +38,7 @@ type errorBody struct {
 
 // ReadRequest decodes a JSON request body. On failure it sends an error response and returns false.
 func ReadRequest(w http.ResponseWriter, r *http.Request, into any) bool {
-	return ReadLargeRequest(w, r, into, maxBody)
+	return ReadLargeRequest(w, r, into, MaxBody)
 }
 
 // ReadLargeRequest is like [ReadRequest] for a body of up to limit bytes.
@@ -49,6 +49,22 @@ func ReadLargeRequest(w http.ResponseWriter, r *http.Request, into any, limit in
 	}
 
 	return err == nil
+}
+
+// Handler serves a JSON request with the result of answer.
+func Handler[In, Out any](answer func(context.Context, In) (Out, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var in In
+		if ReadRequest(w, r, &in) {
+			out, err := answer(r.Context(), in)
+			Respond(w, out, err)
+		}
+	}
+}
+
+// Action is like [Handler] for a request without a result.
+func Action[In any](do func(context.Context, In) error) http.HandlerFunc {
+	return Handler(func(ctx context.Context, in In) (struct{}, error) { return struct{}{}, do(ctx, in) })
 }
 
 // errorClasses maps between errdefs classes and HTTP statuses.
@@ -92,7 +108,7 @@ func Respond(w http.ResponseWriter, v any, err error) {
 // Post sends in as JSON and decodes the response into out, unless out is nil. A remote error is returned with its
 // original class and text.
 func Post(ctx context.Context, c *http.Client, path string, in, out any) error {
-	return PostLarge(ctx, c, path, in, out, maxBody)
+	return PostLarge(ctx, c, path, in, out, MaxBody)
 }
 
 // PostLarge is like [Post] for a response of up to limit bytes.
@@ -147,7 +163,7 @@ func PostStream(ctx context.Context, c *http.Client, path string, in any) (io.Re
 
 // ReadError returns the error that [Respond] has sent.
 func ReadError(resp *http.Response) error {
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
+	data, err := io.ReadAll(io.LimitReader(resp.Body, MaxBody))
 	if err != nil {
 		return err
 	}
