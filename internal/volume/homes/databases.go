@@ -55,25 +55,13 @@ func IsRedisWithoutLog(snap *store.Snapshot, svc *cluster.Service) bool {
 		slices.ContainsFunc(slices.Collect(snap.TasksByService(svc.ID)), runsRedis)
 }
 
-// listWrittenNames returns the sorted names of the volumes to which a task can write its data.
-func listWrittenNames(t *cluster.Task) (names []string) {
-	for name, m := range Mounts(t) {
-		if cluster.HoldsData(m) {
-			names = append(names, name)
-		}
-	}
-
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
 // listWriters returns the tasks of [Uses] that can write to the volume, and whose service matches.
 func listWriters(
 	snap *store.Snapshot, v *cluster.Volume, matches func(*store.Snapshot, *cluster.Service) bool,
 ) []*cluster.Task {
 	return slices.DeleteFunc(Uses(snap, v), func(t *cluster.Task) bool {
 		svc, exists := snap.ServiceByName(t.ServiceName)
-		return !exists || !slices.Contains(listWrittenNames(t), v.Name) || !matches(snap, svc)
+		return !exists || !slices.Contains(selectNames(t, cluster.HoldsData), v.Name) || !matches(snap, svc)
 	})
 }
 
@@ -95,7 +83,7 @@ func DescribeSplitBackup(snap *store.Snapshot, v *cluster.Volume) string {
 
 	var others []string
 	for _, t := range listWriters(snap, v, IsDatabase) {
-		for _, name := range listWrittenNames(t) {
+		for _, name := range selectNames(t, cluster.HoldsData) {
 			other, exists := snap.VolumeAt(v.Home, name)
 			if !exists || !other.Settings.Backup.SavesSnapshot() || slices.Contains(others, name) {
 				continue

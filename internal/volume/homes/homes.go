@@ -59,10 +59,14 @@ func HasVolumes(spec *swarm.TaskSpec) bool {
 }
 
 // Names returns the sorted names of the task's [Mounts].
-func Names(t *cluster.Task) []string {
-	var names []string
-	for name := range Mounts(t) {
-		names = append(names, name)
+func Names(t *cluster.Task) []string { return selectNames(t, func(mount.Mount) bool { return true }) }
+
+// selectNames is like [Names] for the mounts that match.
+func selectNames(t *cluster.Task, matches func(mount.Mount) bool) (names []string) {
+	for name, m := range Mounts(t) {
+		if matches(m) {
+			names = append(names, name)
+		}
 	}
 
 	slices.Sort(names)

@@ -70,15 +70,7 @@ func staysWithData(snap *store.Snapshot, svc *cluster.Service) bool {
 
 // writtenNames returns the sorted names of the task's [Mounts] that are not read-only.
 func writtenNames(t *cluster.Task) []string {
-	var names []string
-	for name, m := range Mounts(t) {
-		if !m.ReadOnly {
-			names = append(names, name)
-		}
-	}
-
-	slices.Sort(names)
-	return slices.Compact(names)
+	return selectNames(t, func(m mount.Mount) bool { return !m.ReadOnly })
 }
 
 // writableMounts returns the mounts through which a task may write to storage that outlasts it.

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/lib/wait"
 	"shoal.dev/shoal/internal/volume/treecopy"
@@ -77,7 +75,7 @@ func (b *backupMaker) readData(
 	}()
 
 	if ready := b.copied.Load(); ready == nil || ready.request < begun.request {
-		err = b.makeCopy(ctx, &backupCopy{maker: b, from: dir, moment: begun})
+		err = b.makeCopy(ctx, b.newCopy(dir, begun))
 	}
 	if isFull(err) || errors.Is(err, errFreezeTooShort) {
 		return fmt.Errorf("%w; --live backs up without a copy, but is not safe for a database's files",
@@ -116,10 +114,15 @@ func (b *backupMaker) discardUnsavedCopy(ctx context.Context) {
 
 // backupCopy is the locked copy of a volume, while it is filled for a backup.
 type backupCopy struct {
+	localCopy
 	maker  *backupMaker
-	from   string
 	moment backupMoment
-	froze  time.Duration
+}
+
+// newCopy returns the copy of the data in dir.
+func (b *backupMaker) newCopy(dir string, moment backupMoment) *backupCopy {
+	source := treecopy.Source{Dir: dir, IndexDir: filepath.Join(b.state.indexDir(), b.orders.Home)}
+	return &backupCopy{localCopy{state: b.state, original: b.orders, source: source}, b, moment}
 }
 
 // makeCopy fills the volume's copy, and in the same freeze those of its companions: a database with its log in a second
@@ -190,7 +193,7 @@ func (b *backupMaker) copyWith(ctx context.Context, own *backupCopy, companions 
 		}
 		defer unpin()
 
-		copies = append(copies, &backupCopy{maker: other, from: dir, moment: other.beginMoment()})
+		copies = append(copies, other.newCopy(dir, other.beginMoment()))
 	}
 
 	b.companionCopies = copies[1:]
@@ -211,6 +214,7 @@ func (b *backupMaker) waitForCompanions(ctx context.Context) {
 
 // fillBackupCopies fills the copies from the home's own data, and completes them in one freeze.
 func (k *Keeper) fillBackupCopies(ctx context.Context, copies []*backupCopy) error {
+	var parts []*localCopy
 	for _, c := range copies {
 		// The room is checked even after a failure, since a lack of it has a way out to name.
 		state := c.maker.state
@@ -220,30 +224,24 @@ func (k *Keeper) fillBackupCopies(ctx context.Context, copies []*backupCopy) err
 		if err := errors.Join(leftoverErr, invalidateErr, roomErr); err != nil {
 			return err
 		}
+		parts = append(parts, &c.localCopy)
 	}
 
-	pullAll := func(round string) error {
-		passes, ctx := errgroup.WithContext(ctx)
-		for _, c := range copies {
-			passes.Go(func() error { return c.pull(ctx, round, len(copies)) })
-		}
-		return passes.Wait()
-	}
-
-	lastPass, err := catchUp(func() error { return pullAll("") })
+	lastPass, err := catchUp(func() error { return k.pullAll(ctx, "", parts) })
 	if err != nil {
 		return err
 	}
 
 	at, savedAt := time.Now(), k.cfg.Now().UTC()
-	if err := pullAll(rand.Text()); err != nil {
+	if err := k.pullAll(ctx, rand.Text(), parts); err != nil {
 		first := copies[0].maker.orders
 		return explainFreeze(err, lastPass, first.Name, first.Settings)
 	}
 
 	var total int64
 	for _, c := range copies {
-		total += c.moment.version.Size
+		c.moment.version.Size = c.size
+		total += c.size
 	}
 
 	for _, c := range copies {
@@ -258,30 +256,6 @@ func (k *Keeper) fillBackupCopies(ctx context.Context, copies []*backupCopy) err
 		b.copied.Store(&c.moment)
 	}
 	return nil
-}
-
-// pull gives the copy one pass. If round is set, that many members share one freeze.
-func (c *backupCopy) pull(ctx context.Context, round string, members int) error {
-	b := c.maker
-	src := treecopy.Source{Dir: c.from, IndexDir: filepath.Join(b.state.dir, indexesDirName, b.orders.Home)}
-	if round != "" {
-		src.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-			// Only the read is timed, since a freeze may first wait for that of another volume.
-			timedRead := func(ctx context.Context) error {
-				began := time.Now()
-				defer func() { c.froze = time.Since(began) }()
-				return read(ctx)
-			}
-
-			part := frozenRead{b.orders.Name, b.orders.Settings.FreezeLimit(), timedRead}
-			_, err := b.keeper.freezeTogether(ctx, round, members, part)
-			return err
-		}
-	}
-
-	pass, err := b.state.pullLocally(ctx, src)
-	c.moment.version.Size = pass.Size
-	return err
 }
 
 // estimateMaxSize returns how large a volume can grow and still be copied. room is what the disk has left while it

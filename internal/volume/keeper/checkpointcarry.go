@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -94,14 +93,8 @@ func (k *Keeper) pullCheckpoint(ctx context.Context, c wantedCheckpoint) error {
 
 // describeCheckpoint returns the version of a checkpoint that the home can serve.
 func (p *puller) describeCheckpoint(ctx context.Context, conn http.RoundTripper, id string) (*treecopy.Version, error) {
-	body, err := p.call(ctx, conn, request{Kind: kindDescribe, Checkpoint: id}, nil)
+	d, err := p.fetchDescription(ctx, conn, request{Kind: kindDescribe, Checkpoint: id})
 	if err != nil {
-		return nil, err
-	}
-	defer body.Close()
-
-	var d description
-	if err := json.NewDecoder(io.LimitReader(body, maxDescriptionBytes)).Decode(&d); err != nil {
 		return nil, err
 	}
 	if d.Checkpoint == nil {

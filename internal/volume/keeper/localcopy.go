@@ -18,12 +18,13 @@ import (
 // a burst of writes, a busy machine, or a container that is just starting or ending.
 const maxFreezeAttempts = 4
 
-// localCopy is a copy of one of the node's own volumes, for a preview or a checkpoint.
+// localCopy is a copy of one of the node's own volumes, for a preview, a checkpoint or a backup.
 type localCopy struct {
 	state    *volumeState // its locked copy receives the data
 	original orders
 	source   treecopy.Source
-	size     int64 // as of the last pass
+	size     int64         // as of the last pass
+	froze    time.Duration // how long the last frozen pass has read
 }
 
 // copyTogether fills the copies while the containers run, and completes them in one freeze. It returns the swarm time
@@ -100,7 +101,13 @@ func (k *Keeper) pullAll(ctx context.Context, round string, copies []*localCopy)
 		source := c.source
 		if round != "" {
 			source.Freeze = func(ctx context.Context, read func(context.Context) error) error {
-				part := frozenRead{c.original.Name, c.original.Settings.FreezeLimit(), read}
+				// Only the read is timed, since a freeze may first wait for that of another volume.
+				timedRead := func(ctx context.Context) error {
+					began := time.Now()
+					defer func() { c.froze = time.Since(began) }()
+					return read(ctx)
+				}
+				part := frozenRead{c.original.Name, c.original.Settings.FreezeLimit(), timedRead}
 				_, err := k.freezeTogether(ctx, round, len(copies), part)
 				return err
 			}

@@ -145,18 +145,23 @@ func (p *puller) call(ctx context.Context, conn http.RoundTripper, req request, 
 }
 
 // describe returns the home's description of the volume, and notes its settings.
-func (p *puller) describe(ctx context.Context, conn http.RoundTripper, withSize bool) (d description, err error) {
-	body, err := p.call(ctx, conn, request{Kind: kindDescribe, WithSize: withSize}, nil)
+func (p *puller) describe(ctx context.Context, conn http.RoundTripper, withSize bool) (description, error) {
+	d, err := p.fetchDescription(ctx, conn, request{Kind: kindDescribe, WithSize: withSize})
+	if err != nil {
+		return d, err
+	}
+	return d, p.state.saveSettings(d.Settings)
+}
+
+func (p *puller) fetchDescription(ctx context.Context, conn http.RoundTripper, req request) (d description, err error) {
+	body, err := p.call(ctx, conn, req, nil)
 	if err != nil {
 		return d, err
 	}
 	defer body.Close()
 
-	if err := json.NewDecoder(io.LimitReader(body, maxDescriptionBytes)).Decode(&d); err != nil {
-		return d, err
-	}
-
-	return d, p.state.saveSettings(d.Settings)
+	err = json.NewDecoder(io.LimitReader(body, maxDescriptionBytes)).Decode(&d)
+	return d, err
 }
 
 // checkRoom refuses a first copy unless the disk has room for the volume and a fifth more. The copy must be locked.

@@ -180,16 +180,14 @@ func (r *Repository) ReadFile(ctx context.Context, id, name string, read func(io
 
 // ListFiles returns the files of all swarms, the oldest first. A place that has never had any yields none.
 func (r *Repository) ListFiles(ctx context.Context) (all []SwarmFile, err error) {
-	err = r.stream(ctx, []string{"snapshots", "--no-lock", "--json"}, func(out io.Reader) error {
-		return decodeSnapshots(out, func(s snapshot) {
-			all = append(all, s.asSwarmFile())
-		})
-	})
+	snapshots, err := r.listSnapshots(ctx)
 	if errors.Is(err, errNoRepository) {
 		return nil, nil
 	}
 
-	slices.SortStableFunc(all, func(a, b SwarmFile) int { return a.At.Compare(b.At) })
+	for _, s := range snapshots {
+		all = append(all, s.asSwarmFile())
+	}
 	return all, err
 }
 
