@@ -31,8 +31,6 @@ type VolumeStatus struct {
 	LastMove *MoveStatus
 	Problems []VolumeProblem
 	Backup   BackupState
-	// BackupNote says which writes a backup lacks, because the program has not saved them. It begins with "lacks".
-	BackupNote string `json:",omitempty"`
 	// EarlierPasswords is set only if the request names the volume.
 	EarlierPasswords EarlierPasswords `json:",omitempty"`
 }

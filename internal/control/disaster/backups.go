@@ -159,7 +159,7 @@ func describeVolume(snap *store.Snapshot, v *cluster.Volume, now time.Time) shoa
 		part.Warning = homes.WarnOfGrowth(snap, v)
 	}
 	if part.Risk == "" && state.Place != "" {
-		notes := []string{homes.DescribeSplitBackup(snap, v), homes.DescribeUnsavedWrites(snap, v), part.Note}
+		notes := []string{homes.DescribeSplitBackup(snap, v), part.Note}
 		part.Note = strings.Join(slices.DeleteFunc(notes, func(note string) bool { return note == "" }), "; ")
 	}
 	return part

@@ -99,7 +99,7 @@ var publicFields = map[string]string{
 		"CertificateSource NextOrder Issuer RequiresSignIn HasOpenPaths InMaintenance",
 
 	"cluster.VolumeStatus": "ID Name Ref Home HomeID Epoch Size UsedBy Settings Lost MayWrite Copies Aside Moving " +
-		"LastMove Problems Backup BackupNote Services",
+		"LastMove Problems Backup Services",
 	"cluster.VolumeSettings": "Copies Every Freeze RecoverAfter Checkpoint Backup",
 	"cluster.BackupSettings": "Place Schedule Keep Live",
 	"cluster.Retention":      "Hours Days Weeks Months Years",

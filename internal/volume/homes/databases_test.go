@@ -25,30 +25,6 @@ func runImage(w world, command string, volumes ...map[string]string) *cluster.Se
 	return plantest.Get[*cluster.Service](w.Swarm, "db")
 }
 
-func TestRedisWithoutItsLogIsPromisedNoRecentWrites(t *testing.T) {
-	for command, mayLoseAnHour := range map[string]bool{
-		"redis:7":                  true,
-		"valkey/valkey:8":          true,
-		"redis:7 --appendonly yes": false,
-		"redis:7 /etc/redis.conf":  false,
-		"bitnami/redis:7":          false,
-		"redis/redisinsight:2":     false,
-		"postgres:17":              false,
-	} {
-		w := newWorld(t)
-		svc := runImage(w, command, map[string]string{cluster.LabelCopies: "1", cluster.LabelRecoverAfter: "10s"})
-		line := homes.DescribeFailover(w.snapshot(), svc)
-		if strings.Contains(line, "an hour") != mayLoseAnHour || strings.Contains(line, "last 10s") == mayLoseAnHour {
-			t.Errorf("%s: got %q, want an hour in it: %t", command, line, mayLoseAnHour)
-		}
-
-		w.record("a", "data", usedBy("db", 1))
-		if note := homes.List(w.snapshot(), w.Now)[0].BackupNote; (note != "") != mayLoseAnHour {
-			t.Errorf("%s: got the note %q, want one: %t", command, note, mayLoseAnHour)
-		}
-	}
-}
-
 func TestADeployWarnsOfADatabaseWithTwoBackupSchedules(t *testing.T) {
 	type labels = map[string]string
 	const hourly = "offsite 0 * * * *"

@@ -39,15 +39,11 @@ func DescribeFailover(snap *store.Snapshot, svc *cluster.Service) string {
 
 	line := fmt.Sprintf("fails over to a replica of its data (%s) once its node is down for %s, and may then lose ",
 		strings.Join(Names(next), ", "), timespec.Format(after))
-	if IsRedisWithoutLog(snap, svc) {
-		return line + unsavedByRedis
-	}
-
 	line += fmt.Sprintf("about the last %s of writes", timespec.Format(shortest))
 	if longest > shortest {
 		line += fmt.Sprintf(", or up to %s if the volume is large and busy", timespec.Format(longest))
 	}
-	return line
+	return line + ", and whatever its program has not saved to disk"
 }
 
 // foreseeSettings returns the settings that a volume will have once the labels of a service's mount are applied.

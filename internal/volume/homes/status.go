@@ -68,8 +68,6 @@ func describe(snap *store.Snapshot, v *cluster.Volume, now time.Time) cluster.Vo
 		LastMove: describeMove(snap, v, v.LastMove),
 		Problems: Problems(snap, v, now),
 		Backup:   v.BackupState(),
-
-		BackupNote: DescribeUnsavedWrites(snap, v),
 	}
 	for _, t := range Needs(snap, v) {
 		s.UsedBy = append(s.UsedBy, fmt.Sprintf("%s.%d", t.ServiceName, t.Slot))

@@ -55,7 +55,6 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeReq
 
 	place := v.Backup.Place
 	fmt.Fprintf(dockerCLI.Out(), "Backing up %s from %s to %s.\n", v.Name, v.Home, place)
-	warnOfUnsavedWrites(dockerCLI.Err(), v)
 	return watchVolumes(ctx, dockerCLI, v.ID, "backup", func(all []cluster.VolumeStatus) (bool, error) {
 		switch {
 		case len(all) != 1 || all[0].Lost:
@@ -68,12 +67,6 @@ func runBackup(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeReq
 
 		return true, reportBackup(dockerCLI.Out(), all[0].Backup)
 	})
-}
-
-func warnOfUnsavedWrites(w io.Writer, v *cluster.VolumeStatus) {
-	if v.BackupNote != "" {
-		printWarnings(w, []string{"the backup " + v.BackupNote + "."})
-	}
 }
 
 func reportBackup(w io.Writer, s cluster.BackupState) error {

@@ -107,7 +107,6 @@ func runRestore(ctx context.Context, dockerCLI command.Cli, ref string, o restor
 		warnOfSourceMismatch(ctx, dockerCLI, b)
 	}
 	warnOfMismatch(ctx, dockerCLI, v, b)
-	warnOfUnsavedWrites(dockerCLI.Err(), v)
 	if earlier, found := v.EarlierPasswords.Find(b.At); found {
 		warning := "WARNING: " + earlier.Describe("the backup") + ".\n" + adviseOnPassword(ctx, dockerCLI, earlier, b)
 		progress.PrintAdvice(dockerCLI.Err(), daemon.PrintableLines(warning))

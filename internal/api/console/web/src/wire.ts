@@ -1336,7 +1336,6 @@ export interface VolumeRow {
   LastMove?: MoveStatus | null;
   Problems?: VolumeProblem[] | null;
   Backup: BackupState;
-  BackupNote?: string;
   EarlierPasswords?: EarlierPassword[];
   Stack: string;
   CanBrowse?: boolean;
