@@ -14,8 +14,6 @@ import (
 	"unicode/utf8"
 )
 
-const jsonSpace = " \t\r\n"
-
 // listIndex matches the position in a list, which a field's path has. The line and column say the same.
 var listIndex = regexp.MustCompile(`\.\d+\b`)
 
@@ -23,8 +21,7 @@ var listIndex = regexp.MustCompile(`\.\d+\b`)
 func explainJSONError(data []byte, err error) error {
 	var syntax *json.SyntaxError
 	if errors.As(err, &syntax) {
-		offset, cause := explainSyntax(data, syntax)
-		return errorAt(data, offset, cause)
+		return errorAt(data, int(syntax.Offset)-1, syntax.Error())
 	}
 
 	var mismatch *json.UnmarshalTypeError
@@ -49,44 +46,6 @@ func explainJSONError(data []byte, err error) error {
 	}
 
 	return err
-}
-
-// explainSyntax returns the offset and likely cause of a syntax error.
-func explainSyntax(data []byte, err *json.SyntaxError) (offset int, cause string) {
-	message := err.Error()
-	if strings.HasPrefix(message, "unexpected end") {
-		return len(bytes.TrimRight(data, jsonSpace)), "the file ends too early: close every bracket and quote"
-	}
-
-	// The error points to the character's last byte.
-	offset = int(err.Offset) - 1
-	for offset > 0 && !utf8.RuneStart(data[offset]) {
-		offset--
-	}
-
-	found, _ := utf8.DecodeRune(data[offset:])
-	before := bytes.TrimRight(data[:offset], jsonSpace)
-	switch {
-	case found == 0:
-		return offset, "a zero byte, as in UTF-16 without a byte order mark: save the file as UTF-8"
-	case strings.Contains(message, "escape"):
-		return offset, `invalid escape sequence: write a backslash as \\`
-	case strings.Contains(message, "in string literal"):
-		return offset, "a closing quote is missing, or the string contains a control character"
-	case found == '/' || found == '#':
-		return offset, "JSON does not allow comments, or text without double quotes"
-	case strings.ContainsRune("}],", found) && bytes.HasSuffix(before, []byte(",")):
-		return len(before) - 1, "one comma too many: remove it"
-	case strings.Contains(message, "after top-level"):
-		return offset, "text after the end of the configuration: put all keys in one pair of braces"
-	case strings.HasSuffix(message, "after object key"):
-		return offset, "a colon is missing after the key"
-	case strings.Contains(message, "' after "):
-		return offset, fmt.Sprintf("expected a comma or a matching bracket, found %q", found)
-	}
-
-	return offset, fmt.Sprintf(`unexpected %q: write keys and text in "double quotes", true and false in lower case`,
-		found)
 }
 
 // describeType returns how a value of type t is written in JSON.
