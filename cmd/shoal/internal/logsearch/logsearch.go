@@ -142,13 +142,7 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 		return err
 	}
 
-	err = s.run()
-	if status, ok := errors.AsType[cli.StatusError](err); ok && status.StatusCode == exitNoMatch {
-		for _, hint := range logquery.Hints(o.query...) {
-			fmt.Fprintln(s.err, "No match:", printable(hint))
-		}
-	}
-	return err
+	return s.run()
 }
 
 func parseTail(s string) (int, error) {
