@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -177,24 +178,12 @@ func (n *networkApplier) listBusyTasks() []string {
 	return busy[:min(len(busy), maxBusyTasks)]
 }
 
-// desiredState returns the latest desired network state.
-func (n *networkApplier) desiredState() network.Desired {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.desired
-}
-
 // avoidNodes sets the nodes whose tasks get no new connections. It reports whether the set changed.
 func (n *networkApplier) avoidNodes(unreachable map[string]bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	same := len(unreachable) == len(n.unreachable)
-	for node := range unreachable {
-		same = same && n.unreachable[node]
-	}
-
-	if same {
+	if maps.Equal(unreachable, n.unreachable) {
 		return false
 	}
 

@@ -156,3 +156,16 @@ func (a *Agent) handleRunnerExit(r *runner) {
 		a.startRunner(t, version, "")
 	}
 }
+
+// findRunner returns the runner of a task, or nil.
+func (a *Agent) findRunner(taskID string) *runner {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.runners[taskID]
+}
+
+func (a *Agent) listRunners() []*runner {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.AppendSeq(make([]*runner, 0, len(a.runners)), maps.Values(a.runners))
+}

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 
@@ -42,11 +41,7 @@ func (a *Agent) isCalledAtFormerPort(t *cluster.Task) bool {
 
 // listPossibleCallers returns the process IDs of the node's running tasks of the other services in a task's stack.
 func (a *Agent) listPossibleCallers(t *cluster.Task) (pids []int) {
-	a.mu.Lock()
-	runners := slices.Collect(maps.Values(a.runners))
-	a.mu.Unlock()
-
-	for _, r := range runners {
+	for _, r := range a.listRunners() {
 		other, status := r.currentTask(), r.containerStatus()
 		isNeighbor := other.Labels[cluster.LabelStack] == t.Labels[cluster.LabelStack] && other.ServiceID != t.ServiceID
 		if isNeighbor && r.state() == swarm.TaskStateRunning && status != nil && len(pids) < maxCallersRead {

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -96,9 +97,7 @@ func containerSpec(t *cluster.Task, nodeID string) (engine.Spec, error) {
 // containerLabels merges the user's labels with Docker's task labels, which take precedence.
 func containerLabels(t *cluster.Task, user map[string]string, nodeID string) map[string]string {
 	out := make(map[string]string, len(user)+6)
-	for k, v := range user {
-		out[k] = v
-	}
+	maps.Copy(out, user)
 
 	// The container's logs belong to the stack that this label names, and the image could bring it along.
 	if stack := t.Labels[cluster.LabelStack]; stack != "" && out[cluster.LabelStack] == "" {

@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/template"
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/link/protocol"
 )
 
@@ -93,16 +94,12 @@ func (s *fileStore) pendingFiles(t *cluster.Task) (summary string, arrived <-cha
 	}
 
 	var parts []string
-	addCount := func(n int, noun string) {
-		switch {
-		case n == 1:
-			parts = append(parts, "1 "+noun)
-		case n > 1:
-			parts = append(parts, fmt.Sprintf("%d %ss", n, noun))
-		}
+	if secrets > 0 {
+		parts = append(parts, text.Count(secrets, "secret"))
 	}
-	addCount(secrets, "secret")
-	addCount(configs, "config")
+	if configs > 0 {
+		parts = append(parts, text.Count(configs, "config"))
+	}
 
 	if s.files[t.ServiceID].Pending {
 		parts = append(parts, "the credentials for its image")

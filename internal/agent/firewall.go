@@ -2,8 +2,6 @@ package agent
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -40,11 +38,7 @@ func (a *Agent) watchFirewall(ctx context.Context) error {
 
 		reported = warning
 
-		a.mu.Lock()
-		runners := slices.Collect(maps.Values(a.runners))
-		a.mu.Unlock()
-
-		for _, r := range runners {
+		for _, r := range a.listRunners() {
 			if r.state() == swarm.TaskStateRunning { // if the task exits right now, report ignores this call
 				r.report(swarm.TaskStateRunning, r.message(), r.firewallWarning(), nil)
 			}

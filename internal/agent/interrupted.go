@@ -53,10 +53,7 @@ func (a *Agent) FindReplica(c *container.InspectResponse) *cluster.Task {
 }
 
 func (a *Agent) findReplicaRunner(c *container.InspectResponse) *runner {
-	a.mu.Lock()
-	r := a.runners[c.Config.Labels[labelTaskID]]
-	a.mu.Unlock()
-
+	r := a.findRunner(c.Config.Labels[labelTaskID])
 	if r == nil || !c.State.Running || cluster.Terminal(r.state()) {
 		return nil
 	}

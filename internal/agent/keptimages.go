@@ -28,8 +28,6 @@ const (
 	maxKeepRetry = time.Minute
 	// maxQuietAttempts is how often a keeper fails before it reports that. Their pauses outlast an election.
 	maxQuietAttempts = 3
-	// imageReportTimeout bounds one report.
-	imageReportTimeout = 10 * time.Second
 	// releaseTimeout bounds the release of one image, during which no assignment is followed.
 	releaseTimeout = time.Minute
 )
@@ -312,7 +310,8 @@ func (k *imageKeeper) sendReports(ctx context.Context, rt http.RoundTripper, nod
 		again = nil
 		if len(report.Images)+len(report.ImageFailures) > 0 {
 			again = time.After(maxKeepRetry)
-			if err := postImageReport(ctx, rt, report); err != nil {
+			req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
+			if err := postWithTimeout(ctx, rt, statusTimeout, protocol.PathStatus, req); err != nil {
 				k.log.Debug("cannot report on images", "error", err)
 				_ = wait.Sleep(ctx, minKeepRetry) // the loop ends with ctx
 				wait.Wake(k.reportDue)
@@ -346,12 +345,4 @@ func (k *imageKeeper) unrecordedReport(nodeID string) protocol.NodeReport {
 	}
 
 	return report
-}
-
-func postImageReport(ctx context.Context, rt http.RoundTripper, report protocol.NodeReport) error {
-	ctx, cancel := context.WithTimeout(ctx, imageReportTimeout)
-	defer cancel()
-
-	req := protocol.StatusRequest{Nodes: []protocol.NodeReport{report}}
-	return protocol.Post(ctx, rt, protocol.PathStatus, req)
 }

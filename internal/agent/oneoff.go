@@ -39,9 +39,7 @@ func newCommandClient(t *cluster.Task) *commandClient {
 
 // KeepCommand notes that the client of a one-off command is there, and whether it has attached to the container.
 func (a *Agent) KeepCommand(task string, attached bool) error {
-	a.mu.Lock()
-	r := a.runners[task]
-	a.mu.Unlock()
+	r := a.findRunner(task)
 	if r == nil || r.client == nil {
 		return errdefs.ErrNotFound.WithMessage("this node has no one-off command " + task)
 	}

@@ -54,7 +54,8 @@ func (a *Agent) watchPeers(ctx context.Context) error {
 			continue // listing the targets would visit every published task of the swarm
 		}
 
-		targets := a.applier.desiredState().ProbeTargets()
+		desired, _ := a.DesiredNetwork()
+		targets := desired.ProbeTargets()
 		if trusted {
 			// There is a leader, but a new one needs a few heartbeats to detect dead nodes. Keep probing only the
 			// nodes already considered dead.

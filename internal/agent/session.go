@@ -132,7 +132,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 		UnsupportedLimits: facts.UnsupportedLimits,
 	})
 	if err != nil {
-		return causeOr(ctx, err)
+		return cmp.Or(context.Cause(ctx), err) // the cause says more than the I/O error that follows it
 	}
 	defer resp.Body.Close()
 
@@ -143,7 +143,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 	for first := true; ; first = false {
 		f, err := protocol.ReadFrame(frames)
 		if err != nil {
-			return causeOr(ctx, err)
+			return cmp.Or(context.Cause(ctx), err)
 		}
 		if first != f.Complete { // the first frame must be complete, and no other
 			return errors.New("the manager sent a complete frame out of order")
@@ -166,7 +166,7 @@ func (a *Agent) runSession(ctx context.Context) error {
 
 		watchdog.Stop() // time spent applying a frame does not count as silence
 		if err := a.applyFrame(ctx, f); err != nil {
-			return causeOr(ctx, err)
+			return cmp.Or(context.Cause(ctx), err)
 		}
 
 		body.unreported = 0
@@ -181,15 +181,6 @@ func (a *Agent) runSession(ctx context.Context) error {
 			senders.Go(func() { a.reportFacts(ctx, s.RoundTripper, facts) })
 		}
 	}
-}
-
-// causeOr returns the cause of ctx if it is done, and err otherwise. The cause is more informative than the I/O error
-// that results from it.
-func causeOr(ctx context.Context, err error) error {
-	if c := context.Cause(ctx); c != nil {
-		return c
-	}
-	return err
 }
 
 // heartbeatInterval returns the time between heartbeats. It is 10% shorter than the period, so that three missed

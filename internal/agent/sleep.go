@@ -165,12 +165,8 @@ func (a *Agent) selectTraffic(all map[string]sleep.Traffic) map[string]sleep.Tra
 func (a *Agent) describeWork(ctx context.Context) map[string]sleep.Work {
 	a.dropEndedExecs(ctx)
 
-	a.mu.Lock()
-	runners := slices.AppendSeq(make([]*runner, 0, len(a.runners)), maps.Values(a.runners))
-	a.mu.Unlock()
-
 	work := map[string]sleep.Work{}
-	for _, r := range runners {
+	for _, r := range a.listRunners() {
 		service, container := r.currentTask().ServiceID, r.runningContainerID()
 
 		var use serviceUse
@@ -223,10 +219,7 @@ func (a *Agent) measureMemory(ctx context.Context, serviceID, containerID string
 // OpenSession keeps the stack of a container awake until end is called. If the container is that of a sleeping task, it
 // first asks for the stack to wake, and waits until the task runs. Any other container is left alone.
 func (a *Agent) OpenSession(ctx context.Context, labels map[string]string) (end func(), err error) {
-	a.mu.Lock()
-	r := a.runners[labels[labelTaskID]]
-	a.mu.Unlock()
-
+	r := a.findRunner(labels[labelTaskID])
 	if r == nil || !a.use.edit(r.currentTask().ServiceID, func(u *serviceUse) { u.sessions++ }) {
 		return func() {}, nil
 	}

@@ -18,10 +18,7 @@ import (
 // findOwner returns the runner whose container c is, or nil. The label alone proves nothing, because an image that was
 // committed from a task passes it on.
 func (a *Agent) findOwner(c *container.InspectResponse) *runner {
-	a.mu.Lock()
-	r := a.runners[c.Config.Labels[labelTaskID]]
-	a.mu.Unlock()
-
+	r := a.findRunner(c.Config.Labels[labelTaskID])
 	if r == nil || strings.TrimPrefix(c.Name, "/") != taskName(r.currentTask()) {
 		return nil
 	}

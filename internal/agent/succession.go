@@ -162,10 +162,7 @@ func (r *runner) listWrittenVolumes(ctx context.Context) (names []string, err er
 // slot volume that does not exist yet. A container that was created earlier would get an empty volume. The managers
 // send a probe where they foresee this, but only the node knows what the old container has mounted.
 func (r *runner) waitForAnonymousVolume(taskCtx context.Context, target string) error {
-	id := r.currentTask().Predecessor
-	r.agent.mu.Lock()
-	old := r.agent.runners[id]
-	r.agent.mu.Unlock()
+	old := r.agent.findRunner(r.currentTask().Predecessor)
 	if old == nil {
 		return nil
 	}

@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"maps"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -136,13 +135,9 @@ func (a *Agent) reportUsage(ctx context.Context, rt http.RoundTripper) {
 
 // SampleTasks reads the counters of all running tasks.
 func (a *Agent) SampleTasks(ctx context.Context) []usage.TaskSample {
-	a.mu.Lock()
-	runners := slices.Collect(maps.Values(a.runners))
-	a.mu.Unlock()
-
 	readConnections := sync.OnceValues(a.cfg.Host.Connections)
 	var out []usage.TaskSample
-	for _, r := range runners {
+	for _, r := range a.listRunners() {
 		id := r.runningContainerID()
 		if id == "" {
 			continue

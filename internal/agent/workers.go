@@ -122,10 +122,7 @@ func (a *Agent) findWatchedRunner(t usage.Subject) *runner {
 		return nil
 	}
 
-	a.mu.Lock()
-	r := a.runners[t.ID]
-	a.mu.Unlock()
-
+	r := a.findRunner(t.ID)
 	if r == nil || r.currentTask().IsSide() {
 		return nil
 	}
@@ -165,10 +162,7 @@ func (r *runner) readOutput(ctx context.Context, c outputCounters) outputCounter
 // FollowExec keeps the stack of a container awake until a detached exec has ended. labels is as for
 // [Agent.OpenSession].
 func (a *Agent) FollowExec(labels map[string]string, execID string) {
-	a.mu.Lock()
-	r := a.runners[labels[labelTaskID]]
-	a.mu.Unlock()
-
+	r := a.findRunner(labels[labelTaskID])
 	if r != nil {
 		a.use.edit(r.currentTask().ServiceID, func(u *serviceUse) { u.execs = append(u.execs, execID) })
 	}
