@@ -92,7 +92,7 @@ func (m *Machine) exists(elem ...string) bool {
 	return err == nil
 }
 
-// hasProgram does not count the link from runc to shoal-runc, which a daemon keeps for containers of an older one.
+// hasProgram does not count the link from runc to shoal-runc, which a daemon up to 0.7.0 may have made.
 func (m *Machine) hasProgram(name string) bool {
 	return slices.ContainsFunc(filepath.SplitList(systemPath), func(dir string) bool {
 		target, _ := os.Readlink(m.path(dir, name)) // most are no links

@@ -171,13 +171,12 @@ func (c *Config) registryConfig() images.RegistryConfig {
 
 func (c *Config) shimConfig() shims.Config {
 	return shims.Config{
-		Program:     c.ShimPath,
-		State:       c.State,
-		Namespace:   c.Namespace,
-		Events:      inprocess.EventSocket(c.State),
-		Capacity:    c.ContainersPerShim,
-		CarriedRunc: c.carriedRunc(),
-		Log:         c.Log,
+		Program:   c.ShimPath,
+		State:     c.State,
+		Namespace: c.Namespace,
+		Events:    inprocess.EventSocket(c.State),
+		Capacity:  c.ContainersPerShim,
+		Log:       c.Log,
 	}
 }
 

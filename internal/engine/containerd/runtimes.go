@@ -36,7 +36,7 @@ func (c *Config) runtimePath(runtime string) (path string, err error) {
 
 // ChooseRuntime makes crun the default where it suits the host, unless c names a default or another program for runc.
 func (c *Config) ChooseRuntime() {
-	usesRunc := c.Runtime == string(release.Runc) || c.carriedRunc() != ""
+	usesRunc := c.Runtime == string(release.Runc) || isCarriedRunc(c.Runtime)
 	isOpen := c.DefaultRuntime == "" && usesRunc && c.Runtimes[crun.Name] == nil
 	if !isOpen {
 		return
@@ -46,14 +46,6 @@ func (c *Config) ChooseRuntime() {
 	if c.crunProblem == nil {
 		c.DefaultRuntime = crun.Name
 	}
-}
-
-// carriedRunc returns c.Runtime if that is the path of shoal-runc, and otherwise "".
-func (c *Config) carriedRunc() string {
-	if isCarriedRunc(c.Runtime) {
-		return c.Runtime
-	}
-	return ""
 }
 
 func isCarriedRunc(path string) bool {

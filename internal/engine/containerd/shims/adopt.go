@@ -12,11 +12,8 @@ import (
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	tasktypes "github.com/containerd/containerd/api/types/task"
-	shimrunc "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/runc"
 	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
-
-	"shoal.dev/shoal/internal/lib/release"
 )
 
 // maxAdoptions is how many tasks are adopted at once. Each may run the OCI runtime.
@@ -55,7 +52,6 @@ func (m *Manager) Adopt(ctx context.Context) (map[string]*taskapi.StateResponse,
 		return nil, err
 	}
 
-	m.withdrawRunc()
 	return states, m.removeUnusedSockets()
 }
 
@@ -64,9 +60,6 @@ func (m *Manager) adoptTask(ctx context.Context, id string) (*taskapi.StateRespo
 	t := &task{bundle: m.cfg.bundle(id)}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-
-	program, _ := shimrunc.ReadRuntime(t.bundle.dir) // missing if the runtime never ran
-	t.usesHostRunc = program == string(release.Runc)
 
 	t.bundle.loadSocketPath()
 	t.stopLog, _ = forwardLog(t.bundle.path(logFile), m.cfg.Log) // exists if containerd started the shim

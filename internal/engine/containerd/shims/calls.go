@@ -30,7 +30,6 @@ func call[Req interface{ GetID() string }, Resp any](
 		return nil, fmt.Errorf("task %s: %w", req.GetID(), errdefs.ErrNotFound)
 	}
 
-	m.provideRunc(t)
 	resp, err := method(t.api, ctx, req)
 	return resp, nativeError(err)
 }

@@ -42,9 +42,7 @@ type Config struct {
 	Namespace string // containerd's; the contexts of all calls must carry it
 	Events    string // the socket to which shims publish exits
 	Capacity  int    // the most tasks that share a shim
-	// CarriedRunc is the absolute path of shoal-runc, if new tasks use that.
-	CarriedRunc string
-	Log         *slog.Logger
+	Log       *slog.Logger
 }
 
 // Manager holds the tasks of one engine. It is safe for concurrent use.
@@ -58,8 +56,6 @@ type Manager struct {
 	cancel context.CancelFunc
 
 	tasks sync.Map // container ID to *task
-
-	standInMu sync.Mutex // held while the link that stands in for runc is made or removed
 }
 
 // Loss reports a task that ended because its shim died. The task is already deleted.
@@ -75,8 +71,6 @@ type task struct {
 	stopLog func() // nil unless the shim logs to the bundle
 	conn    *ttrpc.Client
 	api     taskapi.TTRPCTaskService
-	// usesHostRunc means that a previous daemon had the task created by the runc in the PATH.
-	usesHostRunc bool
 
 	mu      sync.Mutex // held while the task is created or removed
 	removed bool
@@ -240,7 +234,6 @@ func (m *Manager) Delete(ctx context.Context, id string) error {
 }
 
 func (m *Manager) deleteLocked(ctx context.Context, t *task) error {
-	m.provideRunc(t)
 	_, err := t.api.Delete(ctx, &taskapi.DeleteRequest{ID: t.bundle.id})
 	err = nativeError(err)
 
@@ -282,7 +275,6 @@ func (m *Manager) destroy(t *task) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), cleanupTimeout)
 	defer cancel()
 
-	m.provideRunc(t)
 	if err := t.bundle.deleteContainer(ctx, m.cfg.Namespace); err != nil {
 		m.cfg.Log.Warn("the runtime cannot delete a container", "container", t.bundle.id, "error", err)
 	}
@@ -305,9 +297,6 @@ func (m *Manager) release(t *task) {
 	}
 
 	m.tasks.CompareAndDelete(t.bundle.id, t)
-	if t.usesHostRunc {
-		m.withdrawRunc()
-	}
 }
 
 // connect dials the task's shim and registers the task. The caller holds t.mu.
