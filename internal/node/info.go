@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/engine/containerd"
+	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 	"shoal.dev/shoal/internal/engine/logship"
 	"shoal.dev/shoal/internal/lib/release"
 	"shoal.dev/shoal/internal/monitor/doctor"
@@ -66,7 +67,7 @@ func (n *localNode) hostInfo(context.Context) (system.Info, error) {
 		FirewallBackend:    &system.FirewallInfo{Driver: "nftables"},
 		LiveRestoreEnabled: true,
 		IndexServerAddress: "https://index.docker.io/v1/",
-		SecurityOptions:    containerd.SecurityOptions(n.cfg.SeccompProfile),
+		SecurityOptions:    ocispec.SecurityFeatures(n.cfg.SeccompProfile),
 	}
 	if n.cfg.UsesSystemdCgroups() {
 		info.CgroupDriver = "systemd"
@@ -213,7 +214,7 @@ func (n *localNode) describe(context.Context) swarm.NodeDescription {
 	for _, name := range logship.Drivers() {
 		plugins = append(plugins, swarm.PluginDescription{Type: "Log", Name: name})
 	}
-	for _, device := range containerd.ListCDIDevices(n.cfg.CDISpecDirs) {
+	for _, device := range ocispec.ListCDIDevices(n.cfg.CDISpecDirs) {
 		if cluster.IsGPU(device.ID) {
 			plugins = append(plugins, swarm.PluginDescription{Type: cluster.PluginGPU, Name: device.ID})
 		}

@@ -66,7 +66,7 @@ type Config struct {
 	// for the platform, and its config.
 	FetchBase func(ctx context.Context, ref string, p ocispec.Platform, auth *registry.AuthConfig) (
 		digest.Digest, []byte, error)
-	// Sandboxes provides networking for build steps. If nil, they have none.
+	// Sandboxes provides networking for build steps.
 	Sandboxes    engine.Sandboxes
 	HostGateways []netip.Addr // see ledger.HostGateways
 	Runtime      string       // the runc binary

@@ -18,18 +18,15 @@ type replySender struct {
 	conn *wire.FileConn
 }
 
-// sendFile sends an empty reply together with an open file, or without one if path is "".
+// sendFile sends an empty reply together with an open file.
 func (s replySender) sendFile(path string) error {
-	if path != "" {
-		file, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer file.Close()
-
-		s.conn.ToSend = file
+	file, err := os.Open(path)
+	if err != nil {
+		return err
 	}
+	defer file.Close()
 
+	s.conn.ToSend = file
 	return s.Encode(wire.Reply{})
 }
 

@@ -9,11 +9,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/containerd/containerd/v2/core/mount"
-	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine/builder/wire"
+	"shoal.dev/shoal/internal/lib/onefs"
 	"shoal.dev/shoal/internal/lib/wait"
 )
 
@@ -37,7 +36,7 @@ func (c *Config) newRootDir() string { return c.State + "-root" }
 func (c *Config) removeLeftovers() error {
 	c.removeStepCgroups()
 	for _, dir := range []string{c.stepsDir(), c.tempDir(), c.newRootDir()} {
-		if err := unmountAndRemove(dir); err != nil {
+		if err := onefs.RemoveAll(dir); err != nil {
 			return err
 		}
 	}
@@ -57,37 +56,6 @@ func (c *Config) removeStepCgroups() {
 			}
 		}
 	}
-}
-
-// unmountAndRemove removes a directory, below which a BuildKit of 0.4.0 or earlier may have left mounts. If BuildKit
-// has put a symbolic link in its place, only the link is removed.
-func unmountAndRemove(dir string) error {
-	info, err := os.Lstat(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil || !info.IsDir() {
-		return os.Remove(dir)
-	}
-
-	dir, err = filepath.EvalSymlinks(dir)
-	if err != nil {
-		return err
-	}
-	if err := mount.UnmountRecursive(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
-		return err
-	}
-
-	// That passes over some failures, and below a mount is the content of the cache or of an image.
-	left, err := mountinfo.GetMounts(mountinfo.PrefixFilter(dir))
-	if err != nil {
-		return err
-	}
-	if len(left) > 0 {
-		return fmt.Errorf("cannot unmount %s", left[0].Mountpoint)
-	}
-
-	return os.RemoveAll(dir)
 }
 
 // killPredecessor ends the BuildKit of a daemon that has crashed, and with it the steps that it runs.

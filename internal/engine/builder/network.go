@@ -36,10 +36,6 @@ func newSandboxPool(s engine.Sandboxes) *sandboxPool {
 
 // detachAll removes leftover sandboxes. It must be called before the pool is used.
 func (p *sandboxPool) detachAll(ctx context.Context) error {
-	if p.sandboxes == nil {
-		return nil
-	}
-
 	var errs []error
 	for range maxSteps {
 		id := <-p.free
@@ -50,13 +46,8 @@ func (p *sandboxPool) detachAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// lend calls use with the path of a sandbox's network namespace, and then removes the sandbox. The path is "" on a host
-// without networking.
+// lend calls use with the path of a sandbox's network namespace, and then removes the sandbox.
 func (p *sandboxPool) lend(ctx context.Context, egress *reach.Egress, use func(netNS string) error) (err error) {
-	if p.sandboxes == nil {
-		return use("")
-	}
-
 	var id string
 	select {
 	case id = <-p.free:

@@ -10,7 +10,6 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/sys/user"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -86,10 +85,11 @@ func (e *Engine) WriteFiles(ctx context.Context, name, file string, archive io.R
 
 	opts := rootfs.UnpackOptions{KeepKinds: o.KeepKinds}
 	if o.OwnerUser && v.container.Config.User != "" {
-		opts.Owner, err = lookupUser(v.root, v.container.Config.User)
+		owner, err := v.root.LookupUser(v.container.Config.User)
 		if err != nil {
 			return err
 		}
+		opts.Owner = &rootfs.Owner{UID: owner.Uid, GID: owner.Gid}
 	}
 
 	e.ledger.NoteEntry(v.container.ID)
@@ -109,36 +109,6 @@ func readOnlyError(c *ledger.Container, path string) error {
 		}
 	}
 	return ledger.Errorf(errdefs.ErrInvalidArgument, "container rootfs is marked read-only")
-}
-
-// lookupUser resolves a user name against the container's /etc/passwd and /etc/group.
-func lookupUser(root *rootfs.Root, name string) (*rootfs.Owner, error) {
-	const limit = 4 << 20 // far above any real passwd or group file
-	read := func(p string) (string, error) {
-		b, err := root.ReadFile(p, limit)
-		if errors.Is(err, fs.ErrNotExist) {
-			err = nil
-		}
-
-		return string(b), err
-	}
-
-	passwd, err := read("/etc/passwd")
-	if err != nil {
-		return nil, err
-	}
-
-	group, err := read("/etc/group")
-	if err != nil {
-		return nil, err
-	}
-
-	u, err := user.GetExecUser(name, &user.ExecUser{}, strings.NewReader(passwd), strings.NewReader(group))
-	if err != nil {
-		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
-	}
-
-	return &rootfs.Owner{UID: u.Uid, GID: u.Gid}, nil
 }
 
 // Export implements engine.Archives.

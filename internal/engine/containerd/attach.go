@@ -14,11 +14,11 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/term"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/containerd/logs"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
-	"shoal.dev/shoal/internal/engine/escape"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -189,7 +189,7 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 			"container %s is restarting, wait until the container is running", name)
 	}
 
-	keys, err := escape.Parse(o.DetachKeys)
+	keys, err := ledger.ParseDetachKeys(o.DetachKeys)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Invalid detach keys (%s) provided", o.DetachKeys)
 	}
@@ -389,7 +389,7 @@ func (shim *shimConn) copyOutput(o engine.AttachOptions, s engine.Streams) error
 // container's stdin is closed, and otherwise the error from r, including io.EOF.
 func (shim *shimConn) copyInput(r io.Reader, tty, stdinOnce bool, keys []byte) error {
 	if tty {
-		r = escape.NewReader(r, keys)
+		r = term.NewEscapeProxy(r, keys)
 	}
 
 	buf := make([]byte, 16<<10)
@@ -405,7 +405,7 @@ func (shim *shimConn) copyInput(r io.Reader, tty, stdinOnce bool, keys []byte) e
 
 		switch {
 		case err == nil:
-		case errors.Is(err, escape.ErrDetached):
+		case errors.Is(err, term.EscapeError{}):
 			return nil
 		case stdinOnce:
 			_, _ = shim.conn.Write(shimdata.AppendFrame(frame[:0], shimdata.FrameEnd, nil))

@@ -84,7 +84,7 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	networks, err := ledger.ResolveNetworks(s.HostConfig, s.Networks, e.findNetwork)
+	networks, err := ledger.ResolveNetworks(s.HostConfig, s.Networks, e.cfg.Sandboxes.FindNetwork)
 	if err != nil {
 		return "", nil, err
 	}
@@ -190,7 +190,6 @@ func (e *Engine) Create(ctx context.Context, s engine.Spec) (_ string, warnings 
 		return "", nil, err
 	}
 
-	e.options.Store(id, opts)
 	e.ledger.Add(c, "create")
 	return id, append(warnings, e.portWarnings(c.HostConfig)...), nil
 }

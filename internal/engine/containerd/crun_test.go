@@ -251,13 +251,6 @@ func TestCrunAsDefault(t *testing.T) {
 		t.Errorf("it runs with %s; its record says %q", got, stored)
 	}
 
-	rewritten := *must(fx.engine.ledger.Find(id)) // by a daemon that knows no runtimes
-	rewritten.State.Runtime = ""
-	fx.engine.reconcileRecord(t.Context(), &rewritten, must(fx.engine.tasks.State(t.Context(), id, "")))
-	if got := fx.runtimeOf(t, id); got != "crun" {
-		t.Errorf("after a downgrade and an upgrade, it runs with %s", got)
-	}
-
 	for _, limit := range []int64{20, -1} {
 		update := container.UpdateConfig{Resources: container.Resources{PidsLimit: &limit}}
 		if _, err := fx.engine.Update(t.Context(), id, update); err != nil {

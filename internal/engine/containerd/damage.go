@@ -153,9 +153,6 @@ func (e *Engine) stopLostContainer(ctx context.Context, id string) error {
 	if err := e.tasks.Delete(ctx, id); err != nil {
 		return fmt.Errorf("container %s: %w", id, err)
 	}
-	if e.cfg.Sandboxes == nil {
-		return nil
-	}
 
 	return e.cfg.Sandboxes.Detach(ctx, id)
 }

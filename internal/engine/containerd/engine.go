@@ -87,7 +87,7 @@ type Config struct {
 	// CgroupParent is the parent of containers' cgroups. With SystemdCgroup it must be a slice.
 	CgroupParent  string
 	SystemdCgroup bool
-	Sandboxes     engine.Sandboxes // if nil, only the host and none networks work
+	Sandboxes     engine.Sandboxes
 	// CountConnections, if set, returns how many TCP connections were made to and from a network namespace.
 	CountConnections func(netns string) (accepted, opened uint64, err error)
 	// HostGateways, if set, are the addresses that "host-gateway" stands for in --add-host.
@@ -218,7 +218,6 @@ type Engine struct {
 	shipper *logs.Shipper
 	kept    *logstore.Store
 
-	options     sync.Map               // container ID to *containerOptions
 	crunPath    string                 // as shims run it
 	crunError   atomic.Pointer[string] // the latest for a container that runc could create
 	filters     crun.Filters

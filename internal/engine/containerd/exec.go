@@ -60,11 +60,9 @@ func (e *Engine) ResizeExec(ctx context.Context, id string, height, width uint) 
 		return err
 	}
 
-	t := time.NewTimer(resizeTimeout)
-	defer t.Stop()
 	select {
 	case <-ex.Ready():
-	case <-t.C:
+	case <-time.After(resizeTimeout):
 		return errors.New("timeout waiting for exec session ready")
 	case <-ctx.Done():
 		return context.Cause(ctx)

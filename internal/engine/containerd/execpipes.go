@@ -10,9 +10,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/moby/term"
+
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
-	"shoal.dev/shoal/internal/engine/escape"
 )
 
 // drainIdleTimeout is how long to wait for more output after a command exits, in case a leftover process holds the
@@ -140,8 +141,8 @@ func (p *execPipes) closeWriters() {
 // client disconnects. Without one, it closes stdin at the end of the input and returns errStdinClosed.
 func (p *execPipes) copyInput(r io.Reader, keys []byte, closeStdin func()) error {
 	if p.tty {
-		_, err := io.Copy(p.stdin, escape.NewReader(r, keys))
-		if errors.Is(err, escape.ErrDetached) {
+		_, err := io.Copy(p.stdin, term.NewEscapeProxy(r, keys))
+		if errors.Is(err, term.EscapeError{}) {
 			return nil
 		}
 

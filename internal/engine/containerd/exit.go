@@ -6,11 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 
 	apievents "github.com/containerd/containerd/api/events"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/typeurl/v2"
+	"github.com/prometheus/procfs"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/engine"
@@ -25,30 +25,16 @@ func (e *Engine) hasExited(c *ledger.Container) bool {
 		return true
 	}
 
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.State.Pid))
+	process, err := procfs.NewProc(c.State.Pid)
 	if err != nil {
 		return true
 	}
 
-	return isExiting(string(stat))
-}
-
-// isExiting reports whether the process with this /proc/PID/stat has begun to exit. Its state does not tell: the init
-// of a PID namespace sleeps until the other processes in it are gone, and only then becomes a zombie.
-func isExiting(stat string) bool {
-	const (
-		flagsField  = 6   // counted from the state; see proc_pid_stat(5)
-		exitingFlag = 0x4 // PF_EXITING
-	)
-
-	// The state follows the parenthesized command name, which may contain any character.
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-	if len(fields) <= flagsField {
-		return false
-	}
-
-	flags, err := strconv.ParseUint(fields[flagsField], 10, 64)
-	return err == nil && flags&exitingFlag != 0
+	// Its state does not tell: the init of a PID namespace sleeps until the other processes in it are gone, and only
+	// then becomes a zombie.
+	const exitingFlag = 0x4 // PF_EXITING
+	stat, err := process.Stat()
+	return err != nil || stat.Flags&exitingFlag != 0
 }
 
 // conflictIfExited replaces a non-nil err with Docker's "not running" conflict if the container has exited.
@@ -159,7 +145,7 @@ func (e *Engine) recordExit(ctx context.Context, c *ledger.Container, exit shimd
 		e.cfg.Log.Error("cannot record the exit of a container", "container", c.ID, "error", err)
 	}
 
-	networked := c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil
+	networked := c.State.Sandbox.NetNS != ""
 	if networked { // detach before publishing the exit: a replacement may need the ports
 		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 			e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", err)

@@ -145,17 +145,3 @@ func TestRemovalIsAnnouncedLast(t *testing.T) {
 		t.Errorf("the directory outlived the announcement: %v", err)
 	}
 }
-
-func TestIsExiting(t *testing.T) {
-	for stat, want := range map[string]bool{
-		"7 (sh) S 1 7 7 0 -1 4194560 90":   false,
-		"7 (a) Z) S 1 7 7 0 -1 4194560 90": false,
-		"7 (sh) S 1 7 7 0 -1 4194572 90":   true,
-		"7 (sh) Z 1 7 7 0 -1 4227084 90":   true,
-		"":                                 false,
-	} {
-		if got := isExiting(stat); got != want {
-			t.Errorf("isExiting(%q) = %t, want %t", stat, got, want)
-		}
-	}
-}

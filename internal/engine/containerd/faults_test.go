@@ -93,11 +93,11 @@ func TestKilledRuntime(t *testing.T) {
 			}
 
 			fx.engine.cfg.Runtime = path
+			t.Cleanup(func() { fx.engine.cfg.Runtime = testRunc })
 			id := fx.create(t, engine.Spec{
 				Config:     &container.Config{Cmd: []string{"true"}},
 				HostConfig: &container.HostConfig{NetworkMode: "bridge", Runtime: "runc"},
 			})
-			fx.engine.cfg.Runtime = testRunc
 			err := fx.engine.Start(t.Context(), id)
 			if err == nil || !strings.Contains(err.Error(), "runc did not terminate successfully: exit status 137") {
 				t.Errorf("start: %v; want who was killed", err)

@@ -292,9 +292,9 @@ func (e *Engine) lookupNewUser(ctx context.Context, c *ledger.Container) (user f
 		root := rootfs.New(top)
 		defer root.Close()
 
-		owner, err := lookupUser(root, c.Config.User)
-		if err == nil && owner.UID != 0 {
-			user = filelist.Owner{UID: owner.UID, GID: owner.GID}
+		owner, err := root.LookupUser(c.Config.User)
+		if err == nil && owner.Uid != 0 {
+			user = filelist.Owner{UID: owner.Uid, GID: owner.Gid}
 		}
 		return err
 	})

@@ -3,18 +3,15 @@ package containerd
 import (
 	"context"
 	"time"
+
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // gcDelay batches removals into one garbage collection.
 const gcDelay = 500 * time.Millisecond
 
 // scheduleGC requests a garbage collection. It does not block.
-func (e *Engine) scheduleGC() {
-	select {
-	case e.gcDue <- struct{}{}:
-	default: // already scheduled
-	}
-}
+func (e *Engine) scheduleGC() { wait.Wake(e.gcDue) }
 
 // runGC runs scheduled garbage collections until ctx is done. containerd's own scheduler is not enough: it misses
 // removals that happen during a collection, and leaves their garbage until the next removal.
@@ -26,12 +23,8 @@ func (e *Engine) runGC(ctx context.Context) {
 		case <-e.gcDue:
 		}
 
-		wait := time.NewTimer(gcDelay)
-		select {
-		case <-ctx.Done():
-			wait.Stop()
+		if wait.Sleep(ctx, gcDelay) != nil {
 			return
-		case <-wait.C:
 		}
 
 		if err := e.images.CollectGarbage(ctx); err != nil && ctx.Err() == nil {

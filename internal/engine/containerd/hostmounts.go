@@ -34,16 +34,7 @@ func (e *Engine) checkHostMounts(ctx context.Context, c *ledger.Container) error
 	for _, source := range e.listTaskBinds(ctx, c) {
 		paths = append(paths, source, resolveExistingPart(source))
 	}
-	return e.compareHostMounts(append(paths, e.listInnerMounts(c, resolveIfPresent)...))
-}
-
-// noteHostMounts covers a running task that an earlier version has started. It follows no link, since a dead share
-// would block the daemon's start.
-func (e *Engine) noteHostMounts(ctx context.Context, c *ledger.Container) {
-	paths := append(e.listTaskBinds(ctx, c), e.listInnerMounts(c, filepath.Clean)...)
-	if err := e.compareHostMounts(paths); err != nil {
-		e.cfg.Log.Warn("a running task may lack a host folder", "container", c.ID, "error", err)
-	}
+	return e.compareHostMounts(append(paths, e.listInnerMounts(c)...))
 }
 
 // listTaskBinds returns the host paths whose mounts a task needs. Other containers start regardless, as in Docker.
@@ -69,7 +60,7 @@ func (e *Engine) listTaskBinds(ctx context.Context, c *ledger.Container) (source
 }
 
 // listInnerMounts returns the mount points of the host's fstab that lie below the sources of a task's binds.
-func (e *Engine) listInnerMounts(c *ledger.Container, resolve func(string) string) (inner []string) {
+func (e *Engine) listInnerMounts(c *ledger.Container) (inner []string) {
 	if c.Damaged || !ledger.IsTask(c.Config) {
 		return nil
 	}
@@ -80,7 +71,7 @@ func (e *Engine) listInnerMounts(c *ledger.Container, resolve func(string) strin
 		}
 
 		// No point begins with "//", so a monitoring agent that binds the root does not wait for each disk.
-		below := resolve(m.Source) + "/"
+		below := resolveIfPresent(m.Source) + "/"
 		for _, point := range fstab.ListMountPoints(cmp.Or(e.fstabPath, fstab.Path)) {
 			if strings.HasPrefix(point, below) {
 				inner = append(inner, point)

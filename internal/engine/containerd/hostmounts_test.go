@@ -50,7 +50,6 @@ func TestATaskWaitsForTheMountOfItsFolder(t *testing.T) {
 		"a start":           func(t *testing.T) { want(t, binding("nas/uploads", "t"), nil) },
 		"a start by a link": func(t *testing.T) { want(t, binding("link/uploads", "t"), nil) },
 		"a volume":          func(t *testing.T) { want(t, byVolume, nil) },
-		"an upgrade":        func(t *testing.T) { e.noteHostMounts(t.Context(), binding("nas/uploads", "t")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			mounttest.Mount(t, host+"/nas")

@@ -67,7 +67,7 @@ func (e *Engine) Rename(ctx context.Context, name, newName string) error {
 	err = e.ledger.Rename(c, newName, func(updated *ledger.Container) error {
 		return e.saveRecord(e.withNamespace(ctx), updated, nil)
 	})
-	if err != nil || !c.Running() || !e.usesSandbox(c) {
+	if err != nil || !c.Running() || !c.UsesSandbox() {
 		return err
 	}
 

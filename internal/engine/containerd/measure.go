@@ -34,7 +34,7 @@ func (e *Engine) Measure(_ context.Context, name string) (usage.Counters, error)
 		counters[usage.MemoryLimitBytes] = float64(limit)
 	}
 
-	if e.usesSandbox(c) {
+	if c.UsesSandbox() {
 		interfaces, _ := readNetDev(fmt.Sprintf("/proc/%d/net/dev", c.State.Pid)) // none if it has just exited
 		for _, n := range interfaces {
 			counters.Add(usage.ReceivedBytes, n.RxBytes)

@@ -10,25 +10,8 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-func (e *Engine) requireNetworking() error {
-	if e.cfg.Sandboxes == nil {
-		return notImplemented("networks on a host without Shoal's network")
-	}
-	return nil
-}
-
-func (e *Engine) findNetwork(ref string) (*network.Inspect, error) {
-	if err := e.requireNetworking(); err != nil {
-		return nil, err
-	}
-	return e.cfg.Sandboxes.FindNetwork(ref)
-}
-
 // CreateNetwork implements engine.Networks.
 func (e *Engine) CreateNetwork(ctx context.Context, r network.CreateRequest) (*network.Inspect, error) {
-	if err := e.requireNetworking(); err != nil {
-		return nil, err
-	}
 	n, err := e.cfg.Sandboxes.CreateNetwork(ctx, r)
 	if err == nil {
 		e.ledger.ReportNetwork(n, "create")
@@ -38,9 +21,6 @@ func (e *Engine) CreateNetwork(ctx context.Context, r network.CreateRequest) (*n
 
 // RemoveNetwork implements engine.Networks.
 func (e *Engine) RemoveNetwork(ctx context.Context, ref string) error {
-	if err := e.requireNetworking(); err != nil {
-		return err
-	}
 	n, err := e.cfg.Sandboxes.RemoveNetwork(ctx, ref)
 	if err == nil {
 		e.ledger.ReportNetwork(n, "destroy")
@@ -55,20 +35,17 @@ func (e *Engine) PruneNetworks(ctx context.Context, filters map[string][]string)
 
 // LocalNetworks implements engine.Networks.
 func (e *Engine) LocalNetworks() []network.Inspect {
-	if e.cfg.Sandboxes == nil {
-		return nil
-	}
 	return e.cfg.Sandboxes.LocalNetworks()
 }
 
 // Connect implements engine.Networks.
 func (e *Engine) Connect(ctx context.Context, ref, name string, s *network.EndpointSettings) error {
-	return e.ledger.Connect(ctx, e.findNetwork, ref, name, s, e.networkUpdater(ctx))
+	return e.ledger.Connect(ctx, e.cfg.Sandboxes.FindNetwork, ref, name, s, e.networkUpdater(ctx))
 }
 
 // Disconnect implements engine.Networks.
 func (e *Engine) Disconnect(ctx context.Context, ref, name string, force bool) error {
-	return e.ledger.Disconnect(ctx, e.findNetwork, ref, name, force, e.networkUpdater(ctx))
+	return e.ledger.Disconnect(ctx, e.cfg.Sandboxes.FindNetwork, ref, name, force, e.networkUpdater(ctx))
 }
 
 // networkUpdater returns the callback with which [ledger.Ledger.Connect] and Disconnect apply a change of networks.

@@ -13,8 +13,7 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// containerOptions is the parsed form of a container's HostConfig. It is immutable and kept in memory only. It leaves
-// out everything that Update and Rename can change, so it never goes stale.
+// containerOptions is the parsed form of a container's HostConfig.
 type containerOptions struct {
 	log         logs.Options
 	runtimePath string
@@ -48,35 +47,12 @@ func (e *Engine) parseOptions(h *container.HostConfig) (*containerOptions, error
 	return &containerOptions{log: log, runtimePath: runtimePath, spec: spec}, nil
 }
 
-// loadOptions returns the options that Create parsed for c. If a previous daemon created c, they are parsed on first
-// use, so an option that the host no longer supports fails only that container's start. The caller holds c's lock.
-func (e *Engine) loadOptions(c *ledger.Container) (*containerOptions, error) {
-	if opts, ok := e.options.Load(c.ID); ok {
-		return opts.(*containerOptions), nil
-	}
-
-	opts, err := e.parseOptions(c.HostConfig)
-	if err != nil {
-		return nil, err
-	}
-
-	e.options.Store(c.ID, opts)
-	return opts, nil
-}
-
 // validateSettings rejects settings that Docker rejects or Shoal does not implement. It covers the settings that need
 // no parsing; parseOptions and [ocispec.Host.FitResources] check the rest.
 func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
 		return err
 	}
-	if err := container.ValidateRestartPolicy(h.RestartPolicy); err != nil {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
-	}
-	if h.AutoRemove && !h.RestartPolicy.IsNone() {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "can't create 'AutoRemove' container with restart policy")
-	}
-
 	if e.cfg.prefersCrun(h.Runtime) && !e.cfg.prefersCrun("") { // the default was checked at startup
 		if err := crun.Check(FindCrun(e.cfg.Runtime), e.cfg.SystemdCgroup); err != nil {
 			return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
@@ -88,12 +64,6 @@ func (e *Engine) validateSettings(c *container.Config, h *container.HostConfig) 
 	}
 	if _, err := ledger.PortRequests(nil, h); err != nil {
 		return err
-	}
-
-	switch m := h.NetworkMode; {
-	case m.IsHost(), m.IsNone(), m.IsContainer():
-	case e.cfg.Sandboxes == nil:
-		return notImplemented("networks on a host without Shoal's network")
 	}
 
 	return ledger.CheckProcess(c)

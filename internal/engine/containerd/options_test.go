@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/engine/containerd/ocispec"
 )
 
 // noChmod is a seccomp profile that denies only chmod, and only to containers without CAP_SYS_TIME.
@@ -376,7 +377,7 @@ func TestBadHostOptions(t *testing.T) {
 		})
 	}
 
-	if !slices.Contains(SecurityOptions(""), "name=apparmor") {
+	if !slices.Contains(ocispec.SecurityFeatures(""), "name=apparmor") {
 		h := sec("apparmor=docker-default")
 		h.NetworkMode = "none"
 		_, _, err := fx.engine.Create(t.Context(), engine.Spec{
@@ -446,40 +447,33 @@ func TestJoin(t *testing.T) {
 	}
 }
 
-// Start combines the parsed options with the container's current name and limits, whether or not Create cached them.
+// Start combines the parsed options with the container's current name and limits.
 func TestStartAfterUpdate(t *testing.T) {
 	fx := sharedFixture(t)
 	ctx := t.Context()
-	for _, name := range []string{"created", "loaded"} {
-		h := logConfig("json-file", "tag={{.Name}}")
-		h.CapDrop = []string{"ALL"}
-		const sh = "grep CapEff /proc/self/status; cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max"
-		id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
-		if name == "loaded" {
-			fx.engine.options.Delete(id) // as after a daemon restart
-		}
+	const name = "renamed"
+	h := logConfig("json-file", "tag={{.Name}}")
+	h.CapDrop = []string{"ALL"}
+	const sh = "grep CapEff /proc/self/status; cat /sys/fs/cgroup/pids/pids.max /sys/fs/cgroup/pids.max"
+	id := fx.create(t, engine.Spec{Config: &container.Config{Cmd: []string{"sh", "-c", sh}}, HostConfig: &h})
 
-		pids := int64(44)
-		_, err := fx.engine.Update(ctx, id, container.UpdateConfig{Resources: container.Resources{PidsLimit: &pids}})
-		if err := errors.Join(err, fx.engine.Rename(ctx, id, name), fx.engine.Start(ctx, id)); err != nil {
-			t.Fatal(err)
-		}
+	pids := int64(44)
+	_, err := fx.engine.Update(ctx, id, container.UpdateConfig{Resources: container.Resources{PidsLimit: &pids}})
+	if err := errors.Join(err, fx.engine.Rename(ctx, id, name), fx.engine.Start(ctx, id)); err != nil {
+		t.Fatal(err)
+	}
 
-		got := ""
-		err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1},
-			func(line engine.LogLine) error {
-				got += line.Attrs["tag"] + " " + string(line.Line)
-				return nil
-			})
-		if want := name + " CapEff:\t0000000000000000\n" + name + " 44\n"; err != nil || got != want {
-			t.Errorf("output %q, %v; want %q", got, err, want)
-		}
+	got := ""
+	err = fx.engine.Logs(ctx, id, engine.LogOptions{Stdout: true, Follow: true, Tail: -1},
+		func(line engine.LogLine) error {
+			got += line.Attrs["tag"] + " " + string(line.Line)
+			return nil
+		})
+	if want := name + " CapEff:\t0000000000000000\n" + name + " 44\n"; err != nil || got != want {
+		t.Errorf("output %q, %v; want %q", got, err, want)
+	}
 
-		if err := fx.engine.Remove(ctx, id, true); err != nil {
-			t.Fatal(err)
-		}
-		if _, ok := fx.engine.options.Load(id); ok {
-			t.Errorf("%s: the options outlive the container", name)
-		}
+	if err := fx.engine.Remove(ctx, id, true); err != nil {
+		t.Fatal(err)
 	}
 }

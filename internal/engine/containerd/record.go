@@ -11,7 +11,6 @@ import (
 
 	taskapi "github.com/containerd/containerd/api/runtime/task/v3"
 	tasktypes "github.com/containerd/containerd/api/types/task"
-	shimrunc "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2/runc"
 	"github.com/containerd/containerd/v2/core/containers"
 	"github.com/containerd/typeurl/v2"
 	"github.com/moby/moby/api/types/container"
@@ -19,7 +18,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/engine/containerd/crun"
 	"shoal.dev/shoal/internal/engine/containerd/images"
 	"shoal.dev/shoal/internal/engine/containerd/shimdata"
 	"shoal.dev/shoal/internal/engine/ledger"
@@ -166,14 +164,13 @@ func (e *Engine) loadContainers(ctx context.Context) error {
 
 		e.ledger.Add(&c, "")
 		e.volumes.RestoreRefs(c.ID, c.Mounts, c.Running())
-		if !c.Running() && e.usesSandbox(&c) { // the daemon may have crashed between the exit and the detach
+		if !c.Running() && c.UsesSandbox() { // the daemon may have crashed between the exit and the detach
 			if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", err)
 			}
 		}
 
 		if c.Running() {
-			e.noteHostMounts(ctx, &c)
 			e.reconcileRecord(ctx, &c, tasks[c.ID])
 		}
 	}
@@ -209,9 +206,6 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 	case isAlive(task):
 		updated := *c
 		updated.State.Pid = int(task.Pid)
-		if program, _ := shimrunc.ReadRuntime(task.Bundle); task.Bundle != "" && filepath.Base(program) == crun.Name {
-			updated.State.Runtime = crun.Name // an older daemon drops it from the record
-		}
 
 		switch task.Status {
 		case tasktypes.Status_RUNNING:
@@ -221,7 +215,7 @@ func (e *Engine) reconcileRecord(ctx context.Context, c *ledger.Container, task 
 		}
 
 		// The netns outlives the daemon, but the network layer may have forgotten the container.
-		if c.State.Sandbox.NetNS != "" && e.cfg.Sandboxes != nil {
+		if c.State.Sandbox.NetNS != "" {
 			updated.State.Sandbox, err = e.restoreNetwork(ctx, c)
 			if err != nil {
 				e.cfg.Log.Warn("cannot attach a running container to the network", "container", c.ID, "error", err)

@@ -52,7 +52,7 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, remove
 
 	ctx = e.withNamespace(ctx)
 	e.deleteTask(ctx, c.ID)
-	if e.usesSandbox(c) {
+	if c.UsesSandbox() {
 		if err := e.cfg.Sandboxes.Detach(ctx, c.ID); err != nil {
 			return fmt.Errorf("detach container %s from the network: %w", c.ID[:12], err)
 		}
@@ -74,7 +74,6 @@ func (e *Engine) removeContainer(ctx context.Context, name string, force, remove
 	// The destroy event comes after all slow work: clients take it as the end of the removal, and may cancel it then.
 	err = os.RemoveAll(c.Dir)
 	e.ledger.Drop(c.ID)
-	e.options.Delete(c.ID)
 	e.execs.Drop(c.ID)
 	e.dismissPending(c.ID)
 	return err

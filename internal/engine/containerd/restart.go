@@ -2,13 +2,13 @@ package containerd
 
 import (
 	"context"
-	"time"
 
 	"github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/engine/ledger"
+	"shoal.dev/shoal/internal/lib/wait"
 )
 
 // maxConcurrentResumes limits parallel container starts at daemon startup.
@@ -67,11 +67,7 @@ func (e *Engine) restartByPolicy(ctx context.Context, id string) {
 		return
 	}
 
-	t := time.NewTimer(planned.State.Backoff)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
+	if wait.Sleep(ctx, planned.State.Backoff) != nil {
 		return
 	}
 

@@ -177,7 +177,7 @@ func (fx *fixture) taskRequest(t *testing.T) shims.Request {
 	rootfs := must(e.rootfsMounts(ctx, c))
 	return shims.Request{
 		ID:      c.ID,
-		Spec:    must(e.buildSpec(ctx, c, must(e.loadOptions(c)).spec, rootfs)),
+		Spec:    must(e.buildSpec(ctx, c, must(e.parseOptions(c.HostConfig)).spec, rootfs)),
 		Rootfs:  rootfs,
 		Runtime: e.cfg.runtimeOptions(testRunc),
 		Output:  shimdata.Target{Log: c.LogPath(), Exit: e.exitPath(c.ID)},

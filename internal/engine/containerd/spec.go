@@ -92,13 +92,6 @@ func imageLayerDirs(rootfs []mount.Mount) []string {
 	return dirs
 }
 
-// SecurityOptions lists the host's security features as `docker info` shows them. seccompProfile names the daemon's
-// own profile, or is empty.
-func SecurityOptions(seccompProfile string) []string { return ocispec.SecurityFeatures(seccompProfile) }
-
-// ListCDIDevices returns the devices that the CDI specs in dirs describe, sorted by name.
-func ListCDIDevices(dirs []string) []system.DeviceInfo { return ocispec.ListCDIDevices(dirs) }
-
 // DescribeHost adds the image store, the supported limits and the devices in info.CDISpecDirs to info. namespace is
 // that of [Config].
 func DescribeHost(info *system.Info, namespace string) {

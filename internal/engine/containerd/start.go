@@ -79,7 +79,7 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
 
-		if e.usesSandbox(c) {
+		if c.UsesSandbox() {
 			if cleanupErr := e.cfg.Sandboxes.Detach(cleanupCtx, c.ID); cleanupErr != nil {
 				e.cfg.Log.Warn("cannot detach a container from the network", "container", c.ID, "error", cleanupErr)
 			}
@@ -105,10 +105,6 @@ func (e *Engine) startLocked(ctx context.Context, c *ledger.Container, byPolicy 
 	e.shipper.Start(e.runCtx, &started)
 	e.connectPending(ctx, c.ID) // clients that attached during the start
 	return nil
-}
-
-func (e *Engine) usesSandbox(c *ledger.Container) bool {
-	return e.cfg.Sandboxes != nil && c.UsesSandbox()
 }
 
 // attachNetwork creates or updates the container's network sandbox.
@@ -155,7 +151,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 		return err
 	}
 
-	if e.usesSandbox(c) {
+	if c.UsesSandbox() {
 		sandbox, err := e.attachNetwork(ctx, c)
 		if err != nil {
 			return err
@@ -189,7 +185,7 @@ func (e *Engine) startTask(ctx context.Context, c *ledger.Container) (err error)
 	}
 	defer func() { finishMounts(err == nil) }()
 
-	opts, err := e.loadOptions(c)
+	opts, err := e.parseOptions(c.HostConfig)
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ func (e *Engine) Stats(_ context.Context, name string) (*container.StatsResponse
 		s.CPUStats.SystemUsage, err = readSystemCPU("/proc/stat")
 	}
 
-	if err == nil && e.usesSandbox(c) {
+	if err == nil && c.UsesSandbox() {
 		s.Networks, err = readNetDev(fmt.Sprintf("/proc/%d/net/dev", c.State.Pid))
 	}
 

@@ -65,8 +65,6 @@ type Engine struct {
 	kept      map[string]string // image ID -> reference
 	madeFor   map[string]string // image ID -> owner, for imported files
 	meta      map[string]*imageMeta
-	pullErr   error
-	startErr  error
 	nextPid   int
 	trees     map[string]fileTree        // by container ID, once it has written files
 	movedTo   map[string]string          // container ID -> ID of the container that has received its files
@@ -106,12 +104,6 @@ func (e *Engine) Close() {
 		}
 	}
 }
-
-// failPulls makes all later pulls fail with err. A nil err lets them succeed again.
-func (e *Engine) failPulls(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.pullErr = err }
-
-// failStarts makes all later starts fail with err. A nil err lets them succeed again.
-func (e *Engine) failStarts(err error) { e.mu.Lock(); defer e.mu.Unlock(); e.startErr = err }
 
 // Crash makes a running container exit with the given code.
 func (e *Engine) Crash(name string, code int) error {
@@ -279,12 +271,6 @@ func newID() string {
 func validateConfig(c *container.Config, h *container.HostConfig) error {
 	if err := ledger.CheckOptions(c, h); err != nil {
 		return err
-	}
-	if err := container.ValidateRestartPolicy(h.RestartPolicy); err != nil {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err)
-	}
-	if h.AutoRemove && !h.RestartPolicy.IsNone() {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "can't create 'AutoRemove' container with restart policy")
 	}
 	if _, err := ledger.PortRequests(nil, h); err != nil {
 		return err

@@ -88,12 +88,6 @@ func TestFaultInjection(t *testing.T) {
 	e := New()
 	t.Cleanup(e.Close)
 	ctx := context.Background()
-	boom := errors.New("boom")
-	e.failPulls(boom)
-	if err := e.Pull(ctx, "web:1", engine.PullOptions{}, nil); !errors.Is(err, boom) {
-		t.Errorf("pull: %v; want boom", err)
-	}
-
 	if err := e.AddImage("web:1"); err != nil {
 		t.Fatal(err)
 	}
@@ -103,12 +97,6 @@ func TestFaultInjection(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	e.failStarts(boom)
-	if err := e.Start(ctx, id); !errors.Is(err, boom) {
-		t.Errorf("start: %v; want boom", err)
-	}
-
-	e.failStarts(nil)
 	if err := e.Start(ctx, id); err != nil {
 		t.Fatal(err)
 	}

@@ -58,8 +58,8 @@ func (e *Engine) startContainer(ctx context.Context, c *ledger.Container, byPoli
 	started.State = c.StartedState(time.Now(), byPolicy)
 
 	e.mu.Lock()
-	err := e.startErr
-	if err == nil && len(c.Files) > 0 && e.files[c.ID] == nil {
+	var err error
+	if len(c.Files) > 0 && e.files[c.ID] == nil {
 		err = ledger.FilesLostError(c)
 	}
 

@@ -35,9 +35,6 @@ func (e *Engine) resolveRemote(n reference.Named, auth *registry.AuthConfig) (st
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.pullErr != nil {
-		return "", e.pullErr
-	}
 	if id, ok := e.remote[n.String()]; ok {
 		return id, nil
 	}

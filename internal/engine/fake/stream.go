@@ -13,9 +13,9 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/term"
 
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/engine/escape"
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
@@ -26,7 +26,7 @@ func (e *Engine) Attach(ctx context.Context, name string, o engine.AttachOptions
 		return err
 	}
 
-	keys, err := escape.Parse(o.DetachKeys)
+	keys, err := ledger.ParseDetachKeys(o.DetachKeys)
 	if err != nil {
 		return ledger.Errorf(errdefs.ErrInvalidArgument, "Invalid detach keys (%s) provided", o.DetachKeys)
 	}
@@ -104,7 +104,7 @@ var errStdinClosed = errors.New("stdin closed")
 // closed the container's stdin.
 func (e *Engine) feedInput(c *ledger.Container, proc *process, from io.Reader, keys []byte) error {
 	if c.Config.Tty {
-		from = escape.NewReader(from, keys)
+		from = term.NewEscapeProxy(from, keys)
 	}
 
 	buf := make([]byte, 4096)
@@ -122,7 +122,7 @@ func (e *Engine) feedInput(c *ledger.Container, proc *process, from io.Reader, k
 		}
 
 		switch {
-		case errors.Is(err, escape.ErrDetached):
+		case errors.Is(err, term.EscapeError{}):
 			return nil
 		case closeStdin:
 			return errStdinClosed
@@ -195,7 +195,7 @@ func (e *Engine) StartExec(ctx context.Context, id string, o engine.ExecStart) e
 	go func() {
 		code, err := e.runExec(context.Background(), ex, s)
 		ex.MarkExited(e.ledger, code, map[string]string{"exitCode": strconv.Itoa(code)})
-		if errors.Is(err, escape.ErrDetached) {
+		if errors.Is(err, term.EscapeError{}) {
 			e.ledger.Report(ex.Container, "exec_detach", map[string]string{"execID": ex.ID})
 		}
 
@@ -235,7 +235,7 @@ func (e *Engine) runExec(ctx context.Context, ex *ledger.Exec, s engine.Streams)
 
 			from := s.Stdin
 			if ex.Request.Tty {
-				from = escape.NewReader(from, ex.Keys)
+				from = term.NewEscapeProxy(from, ex.Keys)
 			}
 
 			var all bytes.Buffer

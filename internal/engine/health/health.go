@@ -5,6 +5,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -66,18 +67,11 @@ func FromConfig(c *container.Config) *Check {
 		return nil
 	}
 
-	setDefault(&check.Interval, defaultInterval)
-	setDefault(&check.Timeout, defaultTimeout)
-	setDefault(&check.StartInterval, defaultStartInterval)
-	setDefault(&check.Retries, defaultRetries)
+	check.Interval = cmp.Or(check.Interval, defaultInterval)
+	check.Timeout = cmp.Or(check.Timeout, defaultTimeout)
+	check.StartInterval = cmp.Or(check.StartInterval, defaultStartInterval)
+	check.Retries = cmp.Or(check.Retries, defaultRetries)
 	return check
-}
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }
 
 // Validate returns InvalidArgument for a config that Docker rejects, and for a test without a command.
@@ -128,11 +122,11 @@ func MergeConfig(own, image *container.HealthConfig) *container.HealthConfig {
 		m.Test = image.Test
 	}
 
-	setDefault(&m.Interval, image.Interval)
-	setDefault(&m.Timeout, image.Timeout)
-	setDefault(&m.StartPeriod, image.StartPeriod)
-	setDefault(&m.StartInterval, image.StartInterval)
-	setDefault(&m.Retries, image.Retries)
+	m.Interval = cmp.Or(m.Interval, image.Interval)
+	m.Timeout = cmp.Or(m.Timeout, image.Timeout)
+	m.StartPeriod = cmp.Or(m.StartPeriod, image.StartPeriod)
+	m.StartInterval = cmp.Or(m.StartInterval, image.StartInterval)
+	m.Retries = cmp.Or(m.Retries, image.Retries)
 	return &m
 }
 

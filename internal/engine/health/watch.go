@@ -159,11 +159,9 @@ func (w *Watch) probeOnce(ctx context.Context) *container.HealthcheckResult {
 
 // awaitCanceled waits up to killTimeout for a canceled probe, then records it as stuck.
 func (w *Watch) awaitCanceled(done <-chan probeResult) {
-	t := time.NewTimer(killTimeout)
-	defer t.Stop()
 	select {
 	case <-done:
-	case <-t.C:
+	case <-time.After(killTimeout):
 		w.stuck = done
 	}
 }
@@ -314,10 +312,8 @@ func (w *Watches) Wait(timeout time.Duration) {
 	done := make(chan struct{})
 	go func() { w.running.Wait(); close(done) }()
 
-	t := time.NewTimer(timeout)
-	defer t.Stop()
 	select {
 	case <-done:
-	case <-t.C:
+	case <-time.After(timeout):
 	}
 }

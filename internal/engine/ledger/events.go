@@ -96,9 +96,7 @@ func (l *Ledger) Report(c *Container, action string, attrs map[string]string) {
 
 // ReportVolume emits a volume event.
 func (l *Ledger) ReportVolume(name, action string, attrs map[string]string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.emit(engine.Event{
+	l.Announce(engine.Event{
 		Type:       "volume",
 		Action:     action,
 		ID:         name,
@@ -146,8 +144,4 @@ func (l *Ledger) emit(e engine.Event) {
 
 		wait.Wake(s.wake)
 	}
-}
-
-func (l *Ledger) emitPrune(reclaimed string) {
-	l.emit(engine.Event{Type: "container", Action: "prune", Attributes: map[string]string{"reclaimed": reclaimed}})
 }

@@ -1,15 +1,16 @@
 package ledger
 
 import (
+	"cmp"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/term"
 
 	"shoal.dev/shoal/internal/engine"
-	"shoal.dev/shoal/internal/engine/escape"
 )
 
 // execRetention is how long a finished exec is kept so that clients can read its exit code. It matches Docker's
@@ -36,6 +37,11 @@ type Exec struct {
 type Execs struct {
 	mu   sync.Mutex
 	byID map[string]*Exec
+}
+
+// ParseDetachKeys converts a key sequence in Docker's notation to bytes. An empty one means Docker's default.
+func ParseDetachKeys(keys string) ([]byte, error) {
+	return term.ToBytes(cmp.Or(keys, "ctrl-p,ctrl-q"))
 }
 
 // findForExec returns the named container, or an error if its state does not allow an exec.
@@ -88,7 +94,7 @@ func (x *Execs) Add(l *Ledger, name string, r container.ExecCreateRequest) (*Exe
 		return nil, Errorf(errdefs.ErrInvalidArgument, "No exec command specified")
 	}
 
-	keys, err := escape.Parse(r.DetachKeys)
+	keys, err := ParseDetachKeys(r.DetachKeys)
 	if err != nil {
 		return nil, Errorf(errdefs.ErrInvalidArgument, "Invalid escape keys (%s) provided", r.DetachKeys)
 	}

@@ -396,13 +396,10 @@ func ImageTags(id string, names []string) (tags, digests []string) {
 // ReportImage emits an image event. As in Docker, id is the reference for pull and push events and the image ID for
 // all others.
 func (l *Ledger) ReportImage(id, name, action string, labels map[string]string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
 	a := map[string]string{}
 	maps.Copy(a, labels)
 	a["name"] = name
-	l.emit(engine.Event{
+	l.Announce(engine.Event{
 		Type:       "image",
 		Action:     action,
 		ID:         id,
@@ -412,9 +409,7 @@ func (l *Ledger) ReportImage(id, name, action string, labels map[string]string) 
 
 // ReportImagePrune emits the event for an image prune that freed the given number of bytes.
 func (l *Ledger) ReportImagePrune(reclaimed uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.emit(engine.Event{
+	l.Announce(engine.Event{
 		Type:       "image",
 		Action:     "prune",
 		Attributes: map[string]string{"reclaimed": strconv.FormatUint(reclaimed, 10)},

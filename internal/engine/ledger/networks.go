@@ -16,6 +16,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"shoal.dev/shoal/internal/engine"
+	"shoal.dev/shoal/internal/lib/order"
 )
 
 // labelTask is the label in which the agent stores a container's swarm task ID.
@@ -235,7 +236,7 @@ func (c *Container) Attachment() (engine.Attachment, error) {
 	a.Networks = []engine.EndpointRequest{}
 	first := NetworkName(c.HostConfig.NetworkMode)
 	names := slices.SortedFunc(maps.Keys(c.Networks), func(a, b string) int { // the mode's network is eth0
-		return cmp.Or(-cmp.Compare(boolToInt(a == first), boolToInt(b == first)), cmp.Compare(a, b))
+		return cmp.Or(order.TrueFirst(a == first, b == first), cmp.Compare(a, b))
 	})
 	for _, name := range names {
 		s := c.Networks[name]
@@ -284,13 +285,6 @@ func (c *Container) hasNetAdmin() bool {
 		name = strings.TrimPrefix(strings.ToUpper(name), "CAP_")
 		return name == "NET_ADMIN" || name == "ALL"
 	})
-}
-
-func boolToInt(b bool) int {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 // dnsNames returns the container's DNS names on a network: its name, aliases, short ID and hostname. As in Docker, it
@@ -388,9 +382,7 @@ func (l *Ledger) PruneNetworks(
 		}
 	}
 
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.emit(engine.Event{Type: "network", Action: "prune", Attributes: map[string]string{"reclaimed": "0"}})
+	l.Announce(engine.Event{Type: "network", Action: "prune", Attributes: map[string]string{"reclaimed": "0"}})
 	return out, nil
 }
 
@@ -441,9 +433,7 @@ func PrunableNetworks(all []network.Inspect, filters map[string][]string) ([]net
 
 // ReportNetwork emits a network event.
 func (l *Ledger) ReportNetwork(n *network.Inspect, action string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.emit(engine.Event{
+	l.Announce(engine.Event{
 		Type:       "network",
 		Action:     action,
 		ID:         n.ID,

@@ -80,6 +80,13 @@ func CheckOptions(c *container.Config, h *container.HostConfig) error {
 		}
 	}
 
+	if err := container.ValidateRestartPolicy(h.RestartPolicy); err != nil {
+		return invalid("%s", err)
+	}
+	if h.AutoRemove && !h.RestartPolicy.IsNone() {
+		return invalid("can't create 'AutoRemove' container with restart policy")
+	}
+
 	return nil
 }
 
@@ -150,9 +157,9 @@ func checkJoinedNetwork(c *container.Config, h *container.HostConfig) error {
 const HostGatewayName = "host-gateway"
 
 // HostGateways returns the configured addresses of the host, or else its IPv4 address on the default bridge network if
-// it has one. networks may be nil.
+// it has one.
 func HostGateways(configured []netip.Addr, networks engine.LocalNetworks) []netip.Addr {
-	if len(configured) > 0 || networks == nil {
+	if len(configured) > 0 {
 		return configured
 	}
 

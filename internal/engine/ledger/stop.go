@@ -58,9 +58,7 @@ func (l *Ledger) Stop(ctx context.Context, name string, o engine.StopOptions, ho
 
 	var deadline <-chan time.Time
 	if grace >= 0 {
-		t := time.NewTimer(grace)
-		defer t.Stop()
-		deadline = t.C
+		deadline = time.After(grace)
 	}
 
 	select {
@@ -127,12 +125,10 @@ func (l *Ledger) Kill(ctx context.Context, name, signal string, hooks StopHooks)
 }
 
 func awaitKilled(c *Container, done <-chan engine.WaitResult) error {
-	t := time.NewTimer(killTimeout)
-	defer t.Stop()
 	select {
 	case r := <-done:
 		return r.Err
-	case <-t.C:
+	case <-time.After(killTimeout):
 		return Errorf(context.DeadlineExceeded,
 			"container %s is still running %s after it was killed", c.ID[:12], killTimeout)
 	}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+
+	"shoal.dev/shoal/internal/engine"
 )
 
 // CheckRunning returns a Conflict error unless c has a process.
@@ -229,7 +231,5 @@ next:
 
 // ReportPrune emits the event for a completed container prune.
 func (l *Ledger) ReportPrune(reclaimed string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.emitPrune(reclaimed)
+	l.Announce(engine.Event{Type: "container", Action: "prune", Attributes: map[string]string{"reclaimed": reclaimed}})
 }

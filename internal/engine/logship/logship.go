@@ -111,13 +111,9 @@ func CheckOptionNames(name string, opts map[string]string) error {
 	return nil
 }
 
-// optionError is an InvalidArgument error whose message omits the class name.
-type optionError string
-
-func (e optionError) Error() string { return string(e) }
-func (optionError) Unwrap() error   { return errdefs.ErrInvalidArgument }
-
-func invalidf(format string, args ...any) error { return optionError(fmt.Sprintf(format, args...)) }
+func invalidf(format string, args ...any) error {
+	return errdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
+}
 
 // parseAddress parses SCHEME://HOST[:PORT] or SCHEME://PATH, with port as the default. It returns the scheme, which
 // must be one of schemes, and an address for package net.

@@ -17,6 +17,7 @@
 package rootfs
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -26,10 +27,13 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/sys/user"
 	"golang.org/x/sys/unix"
+
+	"shoal.dev/shoal/internal/engine/ledger"
 )
 
 const (
@@ -150,20 +154,21 @@ func (r *Root) Stat(p string) (container.PathStat, error) {
 	if err != nil {
 		return container.PathStat{}, err
 	}
-	defer unix.Close(fd)
+	file := os.NewFile(uintptr(fd), p)
+	defer file.Close()
 
-	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil {
+	info, err := file.Stat()
+	if err != nil {
 		return container.PathStat{}, err
 	}
 
 	s := container.PathStat{
 		Name:  path.Base(p),
-		Size:  st.Size,
-		Mode:  fileMode(st.Mode),
-		Mtime: time.Unix(st.Mtim.Unix()),
+		Size:  info.Size(),
+		Mode:  info.Mode(),
+		Mtime: info.ModTime(),
 	}
-	if st.Mode&unix.S_IFMT == unix.S_IFLNK {
+	if info.Mode().Type() == fs.ModeSymlink {
 		s.LinkTarget = r.resolveLink(p)
 	}
 
@@ -247,6 +252,37 @@ func (r *Root) ReadFile(p string, limit int64) ([]byte, error) {
 	return b[:n], err
 }
 
+// LookupUser resolves a user name against the container's /etc/passwd and /etc/group. It returns InvalidArgument for
+// an unknown one.
+func (r *Root) LookupUser(name string) (*user.ExecUser, error) {
+	const limit = 4 << 20 // far above any real passwd or group file
+	read := func(p string) (io.Reader, error) {
+		b, err := r.ReadFile(p, limit)
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+			err = nil
+		}
+
+		return bytes.NewReader(b), err
+	}
+
+	passwd, err := read("/etc/passwd")
+	if err != nil {
+		return nil, err
+	}
+
+	group, err := read("/etc/group")
+	if err != nil {
+		return nil, err
+	}
+
+	u, err := user.GetExecUser(name, &user.ExecUser{}, passwd, group)
+	if err != nil {
+		return nil, ledger.Errorf(errdefs.ErrInvalidArgument, "%s", err) // "unable to find user …"
+	}
+
+	return u, nil
+}
+
 // reopenForRead opens the regular file behind an O_PATH descriptor for reading.
 func reopenForRead(fd int) (*os.File, error) {
 	n, err := unix.Open(procPath(fd), unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
@@ -302,38 +338,6 @@ func mkdirAllAt(dir int, p string) (int, error) {
 	}
 
 	return openat2(dir, p, unix.O_PATH|unix.O_DIRECTORY, resolveInRoot)
-}
-
-// fileMode converts a kernel mode to an fs.FileMode.
-func fileMode(m uint32) fs.FileMode {
-	mode := fs.FileMode(m & 0o777)
-	switch m & unix.S_IFMT {
-	case unix.S_IFDIR:
-		mode |= fs.ModeDir
-	case unix.S_IFLNK:
-		mode |= fs.ModeSymlink
-	case unix.S_IFIFO:
-		mode |= fs.ModeNamedPipe
-	case unix.S_IFSOCK:
-		mode |= fs.ModeSocket
-	case unix.S_IFBLK:
-		mode |= fs.ModeDevice
-	case unix.S_IFCHR:
-		mode |= fs.ModeDevice | fs.ModeCharDevice
-	}
-
-	specialBits := map[uint32]fs.FileMode{
-		unix.S_ISUID: fs.ModeSetuid,
-		unix.S_ISGID: fs.ModeSetgid,
-		unix.S_ISVTX: fs.ModeSticky,
-	}
-	for bit, flag := range specialBits {
-		if m&bit != 0 {
-			mode |= flag
-		}
-	}
-
-	return mode
 }
 
 // isVanished reports whether err means that a file was removed between being listed and opened.

@@ -173,8 +173,3 @@ func parseRegistryError(err error) (text string, class error) {
 
 	return strings.Join(slices.Compact(messages), "\n"), class
 }
-
-// statusError returns the error for an unexpected HTTP status.
-func statusError(r *http.Response) error {
-	return fmt.Errorf("%w", remoteerrors.NewUnexpectedStatusErr(r))
-}

@@ -2,7 +2,6 @@ package images
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -342,7 +341,7 @@ func (s *Service) freedBytes(ctx context.Context, before storageSizes) (sum uint
 		if errdefs.IsNotFound(err) {
 			sum += uint64(before[key])
 		} else if err != nil {
-			return sum, errors.Join(fmt.Errorf("measure freed disk space: %w", err))
+			return sum, fmt.Errorf("measure freed disk space: %w", err)
 		}
 	}
 

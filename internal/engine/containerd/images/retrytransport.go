@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"time"
 
+	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
+
 	"shoal.dev/shoal/internal/engine"
 	"shoal.dev/shoal/internal/lib/timespec"
 )
@@ -58,7 +60,7 @@ func (t retryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return resp, err
 		}
 
-		refusal := statusError(resp)
+		refusal := remoteerrors.NewUnexpectedStatusErr(resp)
 		_ = resp.Body.Close()
 
 		asked := retryAfter(resp)

@@ -2,7 +2,7 @@
 // removes images, and prepares the snapshots from which containers start.
 //
 // It owns image names, blobs, unpacked layers and all traffic with registries. It never changes a container, and
-// knows only which images containers use; see [Ledger].
+// knows only which images containers use; see [ledger.Ledger.ContainersByImage].
 //
 // containerd keeps one record per image name. An untagged image is stored under a "dangling name", which is
 // [ledger.DanglingPrefix] followed by its ID.
@@ -29,23 +29,11 @@ import (
 // Snapshotter is the containerd snapshotter that holds unpacked layers and root filesystems.
 const Snapshotter = "overlayfs"
 
-// Ledger is the part of [ledger.Ledger] that a Service needs. Its methods are called concurrently.
-type Ledger interface {
-	// All returns all containers, running or not.
-	All() []*ledger.Container
-	// ContainersByImage returns the containers that need each image, by its ID.
-	ContainersByImage() map[string][]*ledger.Container
-	// ReportImage publishes an image event.
-	ReportImage(id, name, action string, labels map[string]string)
-	// ReportImagePrune publishes a prune event with the number of bytes freed.
-	ReportImagePrune(reclaimed uint64)
-}
-
 // Config configures a [Service].
 type Config struct {
 	Client     *client.Client
 	Namespace  string // containerd namespace
-	Ledger     Ledger
+	Ledger     *ledger.Ledger
 	Registries RegistryConfig
 	Log        *slog.Logger
 	// Transact makes several changes through Client one write.
@@ -59,7 +47,7 @@ type Service struct {
 	namespace  string
 	records    c8dimages.Store
 	snapshots  snapshots.Snapshotter
-	ledger     Ledger
+	ledger     *ledger.Ledger
 	registries *registries
 	log        *slog.Logger
 

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/containerd/containerd/v2/core/remotes/docker"
+	remoteerrors "github.com/containerd/containerd/v2/core/remotes/errors"
 	"github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/registry"
@@ -73,7 +74,7 @@ func (r *registries) listHostTags(ctx context.Context, h docker.RegistryHost, na
 				link, err = nextPageLink(resp)
 			}
 		} else {
-			err = statusError(resp)
+			err = remoteerrors.NewUnexpectedStatusErr(resp)
 			if len(seen) > 1 {
 				err = fmt.Errorf("page %d of the tag list: %w", len(seen), err)
 			} else if resp.StatusCode == http.StatusNotFound {

@@ -23,12 +23,6 @@ import (
 	"shoal.dev/shoal/internal/engine/logship"
 )
 
-// Containers is the part of [ledger.Ledger] needed to find a log and to learn when it is complete.
-type Containers interface {
-	Find(name string) (*ledger.Container, error)
-	Wait(ctx context.Context, name string, on container.WaitCondition) (<-chan engine.WaitResult, error)
-}
-
 // CheckReadable returns NotImplemented if a log with this configuration cannot be read.
 func CheckReadable(cfg container.LogConfig) error {
 	disabled, _ := strconv.ParseBool(cfg.Config["cache-disabled"]) // false if unset
@@ -42,7 +36,7 @@ func CheckReadable(cfg container.LogConfig) error {
 // container exits. Otherwise it reads what the log held when Read was called.
 func Read(
 	ctx context.Context,
-	containers Containers,
+	containers *ledger.Ledger,
 	name string,
 	o engine.LogOptions,
 	each func(engine.LogLine) error,

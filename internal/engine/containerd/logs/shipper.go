@@ -40,7 +40,7 @@ const (
 // The shim writes such output to a local file as usual, and the Shipper sends it from there. So a slow or unreachable
 // server never blocks a container, missed lines are sent later, even by the next daemon, and `logs` works.
 type Shipper struct {
-	containers Containers
+	containers *ledger.Ledger
 	log        *slog.Logger
 
 	mu   sync.Mutex
@@ -48,7 +48,7 @@ type Shipper struct {
 }
 
 // NewShipper returns an idle Shipper.
-func NewShipper(containers Containers, log *slog.Logger) *Shipper {
+func NewShipper(containers *ledger.Ledger, log *slog.Logger) *Shipper {
 	return &Shipper{containers: containers, log: log, byID: map[string]*shipment{}}
 }
 
@@ -113,12 +113,10 @@ func (s *Shipper) Flush(ctx context.Context, id string) {
 		timeout = unreachableFlushTimeout
 	}
 
-	t := time.NewTimer(timeout)
-	defer t.Stop()
 	select {
 	case <-job.done:
 		return
-	case <-t.C:
+	case <-time.After(timeout):
 	case <-ctx.Done():
 	}
 

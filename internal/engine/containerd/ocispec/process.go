@@ -122,6 +122,9 @@ func environment(cfg *container.Config) []string {
 	return slices.DeleteFunc(env, func(kv string) bool { return !strings.Contains(kv, "=") || kv == "HOME=" })
 }
 
+// maxUserDBSize limits how many bytes of a container's passwd and group files are read.
+const maxUserDBSize = 4 << 20
+
 // readRootfsFile reads a file from the layers of a root filesystem without mounting it. Symlinks cannot escape their
 // layer. A missing file reads as empty.
 func readRootfsFile(layers []string, name string) (string, error) {

@@ -16,20 +16,13 @@ import (
 	"shoal.dev/shoal/internal/engine/ledger"
 )
 
-// Donors finds the running containers whose namespaces c joins, as with --network container:NAME.
-type Donors interface {
-	IPCDonor(c *ledger.Container) (*ledger.Container, error)
-	PIDDonor(c *ledger.Container) (*ledger.Container, error)
-	NetworkDonor(c *ledger.Container) (*ledger.Container, error)
-}
-
 // Builder builds OCI specs. It holds the inputs that are the same for all containers.
 type Builder struct {
 	Host        *Host
-	Donors      Donors
-	InitPath    string   // absolute path of shoal-init
-	Init        bool     // default for --init
-	CDISpecDirs []string // nil means /etc/cdi and /var/run/cdi
+	Donors      *ledger.Ledger // finds the containers whose namespaces are joined
+	InitPath    string         // absolute path of shoal-init
+	Init        bool           // default for --init
+	CDISpecDirs []string       // nil means /etc/cdi and /var/run/cdi
 }
 
 // Paths locates one container's files on the host.
