@@ -35,6 +35,21 @@ Global Options:
 Run 'shoal COMMAND --help' for more information on a command.
 `
 
+// meant holds the commands for the words that other tools have.
+var meant = map[string]string{
+	"down":     "compose down",
+	"init":     "swarm init",
+	"join":     "swarm join",
+	"manual":   "docs",
+	"plan":     "deploy --dry-run",
+	"rollback": "stack rollback",
+	"scale":    "service scale",
+}
+
+// waysBack answers a user who types 'shoal restore' or 'shoal undo'.
+const waysBack = `To list what a stack's code and data can go back to: shoal stack history STACK
+To restore a whole swarm from its backups: shoal up --restore`
+
 // groupHelp gives the root a help page of its own. The other commands inherit docker/cli's.
 func groupHelp(root *cobra.Command) {
 	page := fmt.Sprintf(rootUsage, listCommands(root))
@@ -71,8 +86,15 @@ func suggestCommand(err error, root *cobra.Command, args []string) error {
 		return err
 	}
 
+	if parent == root && (rest[0] == "restore" || rest[0] == "undo") {
+		return fmt.Errorf("%w\n\n%s", err, waysBack)
+	}
+
 	parent.SuggestionsMinimumDistance = 2
 	found := parent.SuggestionsFor(rest[0])
+	if parent == root && meant[rest[0]] != "" {
+		found = []string{meant[rest[0]]}
+	}
 	if len(found) == 0 || len(found) > 3 {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,9 +17,13 @@ import (
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
+	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/httproute"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/lib/logquery"
 	"shoal.dev/shoal/internal/lib/timespec"
@@ -142,7 +147,56 @@ func (o options) run(c *cobra.Command, dockerCLI command.Cli) (err error) {
 		return err
 	}
 
-	return s.run()
+	err = s.run()
+	if status, ok := errors.AsType[cli.StatusError](err); ok && status.StatusCode == exitNoMatch {
+		hints := slices.Concat(hintAtServices(c.Context(), dockerCLI, o.query),
+			hintAtAccessLog(c.Context(), dockerCLI, o.query))
+		for _, hint := range hints {
+			fmt.Fprintln(s.err, "No match:", printable(hint))
+		}
+	}
+	return err
+}
+
+// hintAtServices says if the query's services and stacks do not exist. That is no error, for logs outlive them.
+func hintAtServices(ctx context.Context, dockerCLI command.Cli, query []string) []string {
+	q, err := logquery.Parse(query...)
+	if err != nil || q.SelectsService("", "") || q.SelectsService(logquery.NoService, "") {
+		return nil
+	}
+
+	services, err := dockerCLI.Client().ServiceList(ctx, client.ServiceListOptions{})
+	isSelected := func(s swarm.Service) bool { return q.SelectsService(s.Spec.Name, s.Spec.Labels[cluster.LabelStack]) }
+	if err != nil || slices.ContainsFunc(services.Items, isSelected) {
+		return nil
+	}
+	return []string{"the query names no service that exists now: see 'shoal service ls'"}
+}
+
+func asksForAccessLog(query []string) bool {
+	q, err := logquery.Parse(query...)
+	return err == nil && q.SelectsStream(logquery.Access)
+}
+
+// hintAtAccessLog says if the query asks for requests that the edge does not log.
+func hintAtAccessLog(ctx context.Context, dockerCLI command.Cli, query []string) []string {
+	if !asksForAccessLog(query) {
+		return nil
+	}
+
+	var edge cluster.EdgeStatus
+	_, err := daemon.GetJSON(ctx, dockerCLI, shoalapi.PathEdge, &edge)
+	switch mode := edge.Spec.AccessLog; {
+	case err != nil || mode == httproute.LogAll:
+		return nil
+	case !edge.Enabled:
+		return []string{"only the edge logs requests, and it is not enabled"}
+	case edge.Spec.Email == "": // only an admin gets the settings
+		return []string{"the access log may be off: see the service label " + cluster.LabelAccessLog}
+	case mode == httproute.LogErrors:
+		return []string{"the edge logs only errors: see 'shoal edge enable --help'"}
+	}
+	return []string{"the access log is off: run 'shoal edge enable --access-log all'"}
 }
 
 func parseTail(s string) (int, error) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli/command"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -139,6 +140,9 @@ func (u *upgradeRun) plan(ctx context.Context, names []string) ([]swarm.Node, er
 
 	u.swarm = &swarmView{api: u.cli.Client()}
 	nodes, err := u.swarm.selectNodes(ctx, names)
+	if i := slices.IndexFunc(names, isVersion); i >= 0 && errdefs.IsNotFound(err) {
+		return nil, fmt.Errorf("there is no node %s; for that release, write: --to %[1]s", names[i])
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -17,6 +17,8 @@ import (
 	"shoal.dev/shoal/internal/lib/text"
 )
 
+func isVersion(s string) bool { return s == latest || semver.IsValid("v"+strings.TrimPrefix(s, "v")) }
+
 func isDowngrade(from, to string) bool { return semver.Compare("v"+to, "v"+from) < 0 }
 
 func downgradeError(name, from, to string) error {

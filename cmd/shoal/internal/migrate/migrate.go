@@ -114,6 +114,7 @@ The import starts with a dry run: if any step is refused, nothing is changed.`,
 		printNotes(dockerCLI.Err(), []note{
 			{"Skipped because they already exist", result.skipped},
 			{"Volumes are created empty. Copy their content from the old nodes", src.volumes()},
+			{"These wait for their data's node if it is down, unless you set --data any", src.unpinnedWithVolumes()},
 			{"This client has no credentials for these registries. If an image there is private, " +
 				"log in and run 'shoal service update --with-registry-auth'", result.withoutLogin},
 			{"Labels not copied, because these nodes are not in this swarm", src.missingNodes},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/moby/moby/api/types/mount"
@@ -173,4 +174,30 @@ func (src *sourceSwarm) volumes() []string {
 	}
 
 	return slices.Sorted(maps.Keys(names))
+}
+
+// unpinnedWithVolumes returns the sorted names of the services whose failover changes: Swarm would start their only
+// replica on any node, with an empty volume.
+func (src *sourceSwarm) unpinnedWithVolumes() []string {
+	isLocal := func(m mount.Mount) bool {
+		o := m.VolumeOptions
+		hasOptions := o != nil && o.DriverConfig != nil &&
+			len(o.DriverConfig.Options) > 0 && o.DriverConfig.Options["size"] == ""
+		return m.Type == mount.TypeVolume && m.Source != "" && !hasOptions
+	}
+	pins := regexp.MustCompile(`^\s*node\.(id|hostname)\s*==`).MatchString
+
+	var names []string
+	for _, s := range src.services {
+		t, mode := s.Spec.TaskTemplate, s.Spec.Mode.Replicated
+		single := mode != nil && (mode.Replicas == nil || *mode.Replicas == 1)
+		pinned := t.Placement != nil && slices.ContainsFunc(t.Placement.Constraints, pins)
+		chosen := s.Spec.Labels["shoal.data"] != ""
+		if single && !pinned && !chosen && slices.ContainsFunc(t.ContainerSpec.Mounts, isLocal) {
+			names = append(names, s.Spec.Name)
+		}
+	}
+
+	slices.Sort(names)
+	return names
 }

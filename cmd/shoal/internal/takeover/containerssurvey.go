@@ -165,12 +165,21 @@ func (v *nodeView) describe(c inspected) *member {
 	m.usesHostGateway = namesHostGateway(c.HostConfig.ExtraHosts)
 	addPortBindings(m, saved.definition)
 	addState(m, c)
+	if m.Unit.Kind == unitProject && refersByID(c.HostConfig) {
+		m.remarks.Add(fleet.Note, name, "refers to another container by its ID, so Compose will create it anew once")
+	}
 
 	// What runs and what is healthy may change without outdating a plan, but not what is to run.
 	lasting, _ := json.Marshal(saved.definition) // it has come as JSON
 	m.fingerprint = fmt.Sprint(c.ID, saved.Starts, c.State.Paused, string(lasting))
 	m.Saved, _ = json.Marshal(saved)
 	return m
+}
+
+// refersByID reports whether Compose's hash of a container includes the ID of another.
+func refersByID(host *container.HostConfig) bool {
+	return host.NetworkMode.IsContainer() || host.PidMode.IsContainer() || host.IpcMode.IsContainer() ||
+		len(host.VolumesFrom) > 0
 }
 
 func addState(m *member, c inspected) {
