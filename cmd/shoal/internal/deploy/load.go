@@ -121,8 +121,8 @@ func Load(ctx context.Context, cli *dryrun.Cli, opts Options) (p Project, err er
 	return p, nil
 }
 
-// loadForImages is the part of [Load] that a build or a pull needs.
-func loadForImages(ctx context.Context, cli *dryrun.Cli, opts Options) (p Project, err error) {
+// readProject is the beginning of [Load] for a command that deploys nothing, and so opens no preview.
+func readProject(ctx context.Context, cli *dryrun.Cli, opts Options) (p Project, err error) {
 	p = Project{session: newSession(cli, opts), notes: notes{}}
 	opts, err = findFiles(opts)
 	if err != nil {
@@ -135,6 +135,12 @@ func loadForImages(ctx context.Context, cli *dryrun.Cli, opts Options) (p Projec
 	}
 
 	p.opts, p.before, p.stack, err = readFiles(ctx, p.session, opts)
+	return p, err
+}
+
+// loadForImages is the part of [Load] that a build or a pull needs.
+func loadForImages(ctx context.Context, cli *dryrun.Cli, opts Options) (Project, error) {
+	p, err := readProject(ctx, cli, opts)
 	if err != nil {
 		return p, err
 	}
@@ -147,18 +153,8 @@ func loadForImages(ctx context.Context, cli *dryrun.Cli, opts Options) (p Projec
 }
 
 // loadFiles is the part of [Load] that `shoal files` needs.
-func loadFiles(ctx context.Context, cli *dryrun.Cli, opts Options) (p Project, err error) {
-	p = Project{session: newSession(cli, opts)}
-	opts, err = findFiles(opts)
-	if err != nil {
-		return p, err
-	}
-	opts, err = recognizePreview(ctx, cli, opts)
-	if err != nil {
-		return p, err
-	}
-
-	p.opts, p.before, p.stack, err = readFiles(ctx, p.session, opts)
+func loadFiles(ctx context.Context, cli *dryrun.Cli, opts Options) (Project, error) {
+	p, err := readProject(ctx, cli, opts)
 	if err != nil {
 		return p, err
 	}

@@ -107,12 +107,8 @@ func describeTaskChanges(c shoalapi.DryRunChange) string {
 		n    int
 		what string
 	}{{c.Tasks.Replaced, "replaced"}, {c.Tasks.Started, "started"}, {c.Tasks.Stopped, "stopped"}} {
-		switch x.n {
-		case 0:
-		case 1:
-			parts = append(parts, "1 task "+x.what)
-		default:
-			parts = append(parts, fmt.Sprintf("%d tasks %s", x.n, x.what))
+		if x.n > 0 {
+			parts = append(parts, text.Count(x.n, "task")+" "+x.what)
 		}
 	}
 

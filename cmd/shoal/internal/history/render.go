@@ -9,8 +9,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
+	"shoal.dev/shoal/cmd/shoal/internal/daemon"
 	"shoal.dev/shoal/internal/lib/usage"
 )
 
@@ -57,7 +57,8 @@ func writeMissing(w io.Writer, sections []*section) {
 	for _, s := range sections {
 		for _, m := range s.Missing {
 			if !seen[m.Node] {
-				fmt.Fprintf(w, "WARNING: values of %s are missing: %s\n", printable(m.Node), printable(m.Why))
+				fmt.Fprintf(w, "WARNING: values of %s are missing: %s\n",
+					daemon.Printable(m.Node), daemon.Printable(m.Why))
 			}
 			seen[m.Node] = true
 		}
@@ -76,7 +77,7 @@ func listKills(kills []usage.Kill, now time.Time) string {
 		if k.Survived {
 			victim = "a process of " + victim
 		}
-		fmt.Fprintf(&b, "%s  %s was killed: out of memory\n", formatTime(k.At, now), printable(victim))
+		fmt.Fprintf(&b, "%s  %s was killed: out of memory\n", formatTime(k.At, now), daemon.Printable(victim))
 	}
 
 	return b.String() + "The peaks above are of samples, which miss a spike of a few seconds.\n"
@@ -116,7 +117,7 @@ func (s *section) table(now time.Time) string {
 		}
 
 		for _, cell := range cells {
-			fmt.Fprint(tw, printable(cell), "\t")
+			fmt.Fprint(tw, daemon.Printable(cell), "\t")
 		}
 		fmt.Fprintln(tw, drawBars(s.resample(&series, sparkWidth), 1)[0])
 	}
@@ -277,14 +278,4 @@ func formatTime(t, now time.Time) string {
 		return t.In(now.Location()).Format("15:04")
 	}
 	return t.In(now.Location()).Format("Jan 2 15:04")
-}
-
-// printable keeps text from nodes from controlling the terminal.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return unicode.ReplacementChar
-	}, s)
 }

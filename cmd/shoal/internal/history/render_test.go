@@ -44,7 +44,7 @@ func TestReport(t *testing.T) {
 SERVICE  TASKS  CPU mean/peak  MEMORY mean/peak  22:00 ─memory─ 06:00
 report   1      -              1.5 / 8 GiB       ▄▄▄▄▄█████     ▁▁▁▁▁
 
-02:00  report.1 on n�[2J was killed: out of memory
+02:00  report.1 on n [2J was killed: out of memory
 The peaks above are of samples, which miss a spike of a few seconds.
 `
 	if got.String() != want[1:] {

@@ -27,7 +27,8 @@ func showRequests(ctx context.Context, cli command.Cli, o options) error {
 	}
 
 	for _, m := range res.Missing {
-		fmt.Fprintf(cli.Err(), "WARNING: requests to %s are missing: %s\n", printable(m.Node), printable(m.Why))
+		fmt.Fprintf(cli.Err(), "WARNING: requests to %s are missing: %s\n",
+			daemon.Printable(m.Node), daemon.Printable(m.Why))
 	}
 	if res.Seconds == 0 {
 		return errors.New("no edge has reported requests in the last minute\nAfter a start, that takes up to 30 s")
@@ -44,7 +45,7 @@ func writeRequests(w io.Writer, services []shoalapi.ServiceRequests, byVersion b
 	if !byVersion {
 		fmt.Fprintln(tw, "SERVICE\t"+figureHeads)
 		for _, s := range services {
-			fmt.Fprintf(tw, "%s\t%s\n", printable(s.Name), formatFigures(s.RequestFigures))
+			fmt.Fprintf(tw, "%s\t%s\n", daemon.Printable(s.Name), formatFigures(s.RequestFigures))
 		}
 		return
 	}
@@ -58,7 +59,7 @@ func writeRequests(w io.Writer, services []shoalapi.ServiceRequests, byVersion b
 }
 
 func nameVersion(v shoalapi.VersionRequests, hasOthers bool) string {
-	switch name := printable(v.Version); {
+	switch name := daemon.Printable(v.Version); {
 	case name == "":
 		return "(no task)"
 	case v.Canary:

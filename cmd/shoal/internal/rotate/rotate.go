@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 
@@ -30,6 +29,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
+	"shoal.dev/shoal/internal/lib/textfile"
 )
 
 const (
@@ -95,9 +95,9 @@ the old value, rotate again` + wayBack + `.`,
 				return err
 			}
 
-			var r *shoalapi.Rotation
-			err = daemon.Finish(cmd.Context(), dockerCLI, func(ctx context.Context) (err error) {
-				r, err = requestRotation(ctx, dockerCLI, pattern.For(ref), request)
+			r := new(shoalapi.Rotation)
+			err = daemon.Finish(cmd.Context(), dockerCLI, func(ctx context.Context) error {
+				err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, pattern.For(ref), request, r)
 				if err == nil {
 					printRotation(ctx, dockerCLI, kind, args[0], r)
 				}
@@ -211,36 +211,11 @@ func labelsOf(ctx context.Context, api client.APIClient, kind, id string) map[st
 	return found.Config.Spec.Labels
 }
 
-func requestRotation(
-	ctx context.Context, dockerCLI command.Cli, path string, request shoalapi.RotateRequest,
-) (*shoalapi.Rotation, error) {
-	var r shoalapi.Rotation
-	err := daemon.SendJSON(ctx, dockerCLI, http.MethodPost, path, request, &r)
-	if err != nil {
-		return nil, err
-	}
-
-	return &r, nil
-}
-
 func readFile(name string, stdin io.Reader) ([]byte, error) {
-	r := stdin
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-
-		r = f
+	if name == "-" {
+		return textfile.ReadAll(stdin, name, maxFileSize)
 	}
-
-	data, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
-	if err == nil && len(data) > maxFileSize {
-		err = fmt.Errorf("%s has more than %d bytes", name, maxFileSize)
-	}
-
-	return data, err
+	return textfile.ReadBytes(name, maxFileSize)
 }
 
 func newVersionsCommand(dockerCLI command.Cli, kind string, pattern shoalapi.Pattern) *cobra.Command {
