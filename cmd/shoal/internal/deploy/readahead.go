@@ -47,7 +47,7 @@ func readAhead(ctx context.Context, dryRunCLI *dryrun.Cli, stack string) {
 		func(ctx context.Context) { _, _ = source.ListImages(ctx, cli, stack) },
 		func(ctx context.Context) { _, _ = build.AskForBuilders(ctx, cli, stack, nil) },
 		func(ctx context.Context) { daemon.ReadInfo(ctx, api) },
-		get(shoalapi.PathEdge), get(shoalapi.PathImages), get(shoalapi.PathVolumes), get("/volumes"), get(LevelPath()),
+		get(shoalapi.PathEdge), get(shoalapi.PathImages), get(shoalapi.PathVolumes), get(LevelPath()),
 	)
 }
 

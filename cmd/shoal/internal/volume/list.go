@@ -62,14 +62,7 @@ func runList(ctx context.Context, cli command.Cli, format string) error {
 	}
 
 	table := func(w io.Writer) { printVolumes(w, all, time.Now()) }
-	if err := daemon.Print(cli, format, body, table, all...); err != nil {
-		return err
-	}
-
-	if format == "" {
-		warnOfLabelsAtHomes(ctx, cli, all)
-	}
-	return nil
+	return daemon.Print(cli, format, body, table, all...)
 }
 
 // refreshSizes asks the homes for their volumes' sizes. Where one does not respond, the recorded size stays.

@@ -58,7 +58,6 @@ primary node in front, as in node1:VOLUME.`,
 			}
 
 			req := cluster.VolumeRequest{Volume: args[0], Node: args[1], Allow: allow}
-			warnOfNamesakes(cmd.Context(), dockerCLI, req)
 			return runMove(cmd.Context(), dockerCLI, shoalapi.PathVolumeMove, req, detach)
 		},
 	}
@@ -66,35 +65,6 @@ primary node in front, as in node1:VOLUME.`,
 	cmd.Flags().BoolVar(&cancel, "cancel", false, "Cancel the volume's move (omit NODE)")
 	cmd.Flags().StringSliceVar(&allow, "allow", nil, `With "data", let a protected stack lose checkpoints that cannot move`)
 	return cmd
-}
-
-// warnOfNamesakes names the volumes on a move's target that have to give up their names, such as one that was
-// forgotten while its node was down. It leaves errors to the move.
-func warnOfNamesakes(ctx context.Context, dockerCLI command.Cli, req cluster.VolumeRequest) {
-	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
-	defer cancel()
-
-	moved, err := fetchVolume(ctx, dockerCLI, req.Volume)
-	if err != nil || req.Node == moved.Home || strings.HasPrefix(moved.HomeID, req.Node) {
-		return
-	}
-
-	usesMoved := func(slot string) bool { return slices.Contains(moved.UsedBy, slot) }
-	target := onNode(dockerCLI, req.Node)
-
-	all, _ := fetchVolumes(ctx, dockerCLI, "")
-	for _, v := range all {
-		if v.ID != moved.ID && !slices.ContainsFunc(v.UsedBy, usesMoved) {
-			continue
-		}
-
-		var found struct{ Name string }
-		_, err := daemon.GetJSON(ctx, target, "/volumes/"+v.Name, &found)
-		if err == nil {
-			printWarnings(dockerCLI.Err(), []string{fmt.Sprintf("%[1]s has another volume %[2]s. If that was "+
-				"forgotten, a move keeps its data as %[2]s@NUMBER. Other files in it stop the move", req.Node, v.Name)})
-		}
-	}
 }
 
 // runMove starts a move of any source and, unless detach is set, follows it to its end.

@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
@@ -71,7 +68,6 @@ VOLUME@NUMBER.`,
 			}
 
 			warnOfWhatIsLeft(cmd.Context(), dockerCLI, v)
-			warnOfPause(cmd.Context(), dockerCLI.Err(), dockerCLI.Client(), source)
 			return nil
 		},
 	}
@@ -190,15 +186,6 @@ func warnOfWhatIsLeft(ctx context.Context, dockerCLI command.Cli, recovered *clu
 				fmt.Fprintf(dockerCLI.Err(), "WARNING: %s still waits:\n%s\n", slot, daemon.Printable(p.Text))
 			}
 		}
-	}
-}
-
-// warnOfPause says if the node of a recovered copy starts no tasks. Unlike a move, a recovery may go to such a node.
-func warnOfPause(ctx context.Context, w io.Writer, api client.NodeAPIClient, source cluster.CopyStatus) {
-	found, _ := api.NodeInspect(ctx, source.NodeID, client.NodeInspectOptions{}) // the recovery stands without this
-	if found.Node.Spec.Availability == swarm.NodeAvailabilityPause {
-		fmt.Fprintf(w, "WARNING: %[1]s is paused, so no task starts there until you run:\n"+
-			"shoal node update --availability active %[1]s\n", daemon.Printable(source.Node))
 	}
 }
 

@@ -67,3 +67,10 @@ func TestLostVolumesOfATaskComeBackFromOneMoment(t *testing.T) {
 		}
 	}
 }
+
+type cliWithAPI struct {
+	command.Cli
+	api client.APIClient
+}
+
+func (c cliWithAPI) Client() client.APIClient { return c.api }

@@ -26,7 +26,7 @@ const progressTimeout = 5 * time.Second
 // AddCommands extends `volume` under root, and adds `backup`.
 func AddCommands(root *cobra.Command, cli command.Cli) {
 	root.AddCommand(newPlacesCommand(cli))
-	addLabelWarnings(root, cli)
+	addLabelWarning(root, cli)
 	addDrainWarning(root, cli)
 
 	parent, _, err := root.Find([]string{"volume"})

@@ -67,25 +67,6 @@ func TestRetiringStopsAtWhatIsLeftOfALostVolume(t *testing.T) {
 	}
 }
 
-func TestAVolumesOwnLabelsAreNamedUntilItsSettingsAgree(t *testing.T) {
-	both := map[string]string{cluster.LabelCopies: "1", cluster.LabelBackup: "far"}
-	for _, tt := range []struct {
-		labels   map[string]string
-		settings cluster.VolumeSettings
-		want     string
-	}{
-		{both, cluster.VolumeSettings{}, "gets no replicas or backups"},
-		{both, cluster.VolumeSettings{Copies: 2}, "shoal volume update --backup PLACE v"},
-		{both, cluster.VolumeSettings{Copies: 2, Backup: cluster.BackupSettings{Place: "near"}}, ""},
-		{map[string]string{cluster.LabelCopies: "0", cluster.LabelBackup: "none"}, cluster.VolumeSettings{}, ""},
-	} {
-		got := describeIdleLabels("v", tt.labels, tt.settings)
-		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
-			t.Errorf("%v with %+v: got %q, want %q", tt.labels, tt.settings, got, tt.want)
-		}
-	}
-}
-
 func TestRecoveringOneVolumeDoesNotSilentlyAgeAnother(t *testing.T) {
 	fresh := cluster.CopyStatus{Node: "b", NodeID: "b", At: time.Now()}
 	old := cluster.CopyStatus{Node: "c", NodeID: "c", At: fresh.At.Add(-23 * time.Hour)}
