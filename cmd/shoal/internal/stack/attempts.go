@@ -14,10 +14,8 @@ import (
 	"github.com/docker/go-units"
 
 	"shoal.dev/shoal/cmd/shoal/internal/daemon"
-	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 func fetchFollowing(ctx context.Context, dockerCLI command.Cli, stack string) (f shoalapi.Following, err error) {
@@ -133,26 +131,6 @@ func printAttempts(w io.Writer, f shoalapi.Following) {
 
 	table.Flush()
 	fmt.Fprintln(w, "To read a log: shoal stack history --log COMMIT", f.Stack)
-}
-
-// noteFailedCommits makes `stack history` name the commits that failed before they made a revision. It writes to
-// standard error, because scripts count the table's lines.
-func noteFailedCommits(ctx context.Context, dockerCLI command.Cli, stack string) {
-	f, _ := fetchFollowing(ctx, dockerCLI, stack) // most stacks are not deployed from Git
-
-	var seen, failed []string
-	for _, a := range slices.Backward(f.Attempts) {
-		id := a.Result.Commit.ShortID()
-		if a.Result.State == cluster.FollowFailed && a.Result.Revision == "" && !slices.Contains(seen, id) {
-			failed = append(failed, id)
-		}
-		seen = append(seen, id)
-	}
-
-	if len(failed) > 0 {
-		fmt.Fprintln(dockerCLI.Err(), progress.Wrap("Commits that failed without a revision: "+text.List(failed), "  "))
-		fmt.Fprintln(dockerCLI.Err(), "To see why: shoal stack history --log", failed[0], stack)
-	}
 }
 
 // adviseOnFailure returns what to do about the last commit, which has failed.

@@ -18,7 +18,6 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/progress"
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
-	"shoal.dev/shoal/internal/lib/text"
 )
 
 func newFollowingCommand(dockerCLI command.Cli) *cobra.Command {
@@ -132,35 +131,6 @@ func printFollowing(w io.Writer, f shoalapi.Following, stack shoalapi.Stack) {
 	if !strings.HasPrefix(latest.Origin, "tag ") && changed.State.Ended() && latest.CreatedAt.After(changed.At) {
 		row("Since then", fmt.Sprintf("revision %d, by hand; it holds until a commit changes the stack, "+
 			"or 'shoal stack sync %s'", latest.Number, f.Stack))
-	}
-}
-
-// noteUnlistedStacks makes `stack ls` name the stacks that follow Git and have no service, for which it has no row.
-func noteUnlistedStacks(ls *cobra.Command, dockerCLI command.Cli) {
-	run := ls.RunE
-	ls.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := run(cmd, args); err != nil || cmd.Flags().Changed("format") {
-			return err
-		}
-
-		var all []shoalapi.Following // after an error, the list just lacks the note
-		_, _ = daemon.GetJSON(cmd.Context(), dockerCLI, shoalapi.PathFollows, &all)
-
-		var unlisted []string
-		for _, f := range all {
-			if f.Status.Tried.State == cluster.FollowDeployed || f.PreviewOf != "" {
-				continue
-			}
-			if services, err := deployed.Services(cmd.Context(), dockerCLI.Client(), f.Stack); err == nil && len(services) == 0 {
-				unlisted = append(unlisted, f.Stack)
-			}
-		}
-
-		if len(unlisted) > 0 {
-			note := "Following Git, and without services: " + text.List(unlisted) + ". See 'shoal stack following'."
-			fmt.Fprintln(dockerCLI.Err(), progress.Wrap(note, "  "))
-		}
-		return nil
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/containerd/errdefs"
 	"github.com/docker/cli/cli"
 	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
@@ -45,9 +44,6 @@ its builds. Shoal keeps the logs of the last ten attempts, also of failed ones.`
 			}
 
 			stack, err := observe.Inspect(cmd.Context(), dockerCLI, args[0])
-			if err == nil || errdefs.IsNotFound(err) {
-				defer noteFailedCommits(cmd.Context(), dockerCLI, args[0])
-			}
 			if len(stack.Revisions) == 0 || err != nil {
 				return cmp.Or(err, deployed.NoRevisionsError(args[0]))
 			}

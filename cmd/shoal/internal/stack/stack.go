@@ -32,7 +32,6 @@ func AddCommands(root *cobra.Command, cli *dryrun.Cli) {
 				setUpDeploy(sub, cli, deploy.Defaults(deploy.AsDocker))
 			case "ls":
 				addPreviewsToList(sub, cli)
-				noteUnlistedStacks(sub, cli)
 			case "rm":
 				replaceRemove(sub, cli)
 			}
