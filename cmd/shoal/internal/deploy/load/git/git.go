@@ -17,7 +17,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"sync"
 	"syscall"
 	"time"
@@ -97,28 +96,7 @@ func (c *Client) open(ctx context.Context, remote shoalapi.GitRemote, refs []str
 	if err != nil && ctx.Err() != nil {
 		return nil, fmt.Errorf("%s has not answered in time", u.Server())
 	}
-	if _, isBusy := errors.AsType[busyError](err); err != nil && !isBusy {
-		return nil, fmt.Errorf("%w%s", err, suggestURL(u))
-	}
 	return s, err
-}
-
-var (
-	// gitHostPage matches the paths of GitHub's, GitLab's and Gitea's pages for a branch or file.
-	gitHostPage = regexp.MustCompile(`^(/[^/]+/.+?)/(?:-/)?(?:tree|blob|src/branch)/([^/]+)`)
-	// portAsFolder matches the path of USER@HOST:PORT/PATH.
-	portAsFolder = regexp.MustCompile(`^[0-9]{2,5}/`)
-)
-
-// suggestURL returns a further sentence for the error of a URL that looks like a common mistake, or "".
-func suggestURL(u cluster.GitURL) string {
-	if m := gitHostPage.FindStringSubmatch(u.Path); m != nil && !u.IsSSH {
-		return fmt.Sprintf(". If the URL is a browser's, end it with %s#%s", m[1], m[2])
-	}
-	if u.IsSSH && portAsFolder.MatchString(u.Path) {
-		return ". A port needs the form ssh://USER@HOST:PORT/PATH"
-	}
-	return ""
 }
 
 // PollHeads reports where the ref of each remote points, as the answers come. Remotes that differ only in their ref
