@@ -44,10 +44,9 @@ func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 		return planned, err
 	}
 
-	p.warnOfProductionValues(ctx)
+	p.warnOfProductionHosts()
 	warnOfSkippedMigrations(p.out, p.stack, p.before, p.scope.skippedMigrations)
 	warnOfStaleEnvMounts(p.out, p.stack)
-	p.images().warnOfDeletedDigests(ctx)
 
 	review, err := p.reviewPlan(ctx, newConsent(p.opts, p.before))
 	return Planned{p, review}, err

@@ -180,24 +180,7 @@ func (r Snapshot) WarnOfFindings(printer *progress.Printer, printed []string, ea
 				printer.Warnf("%s", warning)
 			}
 		}
-
-		if s.is(status.Up) && countRunningTasks(s.tasks) > 0 && hadCompleted(earlier, s.Name) && !s.mustKeepRunning() {
-			printer.Warnf("service %s is still running, and the deploy does not wait for its result: "+
-				"see 'shoal status %s'", s.Name, r.stack)
-		}
 	}
-}
-
-// hadCompleted reports whether the named service had run to its end, as a migration or a seed does.
-func hadCompleted(services []shoalapi.StackService, name string) bool {
-	return slices.ContainsFunc(services, func(s shoalapi.StackService) bool {
-		return s.Name == name && s.Verdict != nil && s.Verdict.State == shoalapi.StateDone
-	})
-}
-
-// mustKeepRunning reports whether the service's spec is that of a server.
-func (s serviceView) mustKeepRunning() bool {
-	return status.RestartsAlways(&s.api) || cluster.MustKeepRunning(&s.api.Spec)
 }
 
 // hadFinding reports whether the named service has a finding with the same message.

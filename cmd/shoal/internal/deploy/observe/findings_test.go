@@ -71,27 +71,3 @@ func TestOnlyANewlyUnusedPortGetsAWarning(t *testing.T) {
 		}
 	}
 }
-
-func TestAOneShotServiceThatOutlastsTheDeployGetsAWarning(t *testing.T) {
-	for name, c := range map[string]struct {
-		before string
-		task   swarm.TaskState
-		want   bool
-	}{
-		"it still runs":     {shoalapi.StateDone, swarm.TaskStateRunning, true},
-		"it has completed":  {shoalapi.StateDone, swarm.TaskStateComplete, false},
-		"it has always run": {"up", swarm.TaskStateRunning, false},
-	} {
-		s := serviceView{StackService: shoalapi.StackService{Name: "seed", State: "up"}}
-		s.api.Spec.TaskTemplate.RestartPolicy = &swarm.RestartPolicy{Condition: swarm.RestartPolicyConditionNone}
-		s.tasks = []swarm.Task{{DesiredState: swarm.TaskStateRunning, Status: swarm.TaskStatus{State: c.task}}}
-		earlier := []shoalapi.StackService{{Name: "seed", Verdict: &shoalapi.Verdict{State: c.before}}}
-
-		var out strings.Builder
-		r := Snapshot{services: []serviceView{s}}
-		r.WarnOfFindings(progress.New(streams.NewOut(&out), streams.NewOut(&out)), nil, earlier)
-		if got := strings.Contains(out.String(), "seed is still running"); got != c.want {
-			t.Errorf("%s: got the output %q, want a warning: %t", name, &out, c.want)
-		}
-	}
-}

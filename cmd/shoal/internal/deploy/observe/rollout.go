@@ -112,7 +112,6 @@ type rollout struct {
 	isTimeoutGiven  bool
 
 	outages            outageLog
-	restarts           map[string]uint64    // the last ForceUpdate of each service, by ID
 	seenRunning        map[string]bool      // by a step's task
 	wantedAt           map[string]time.Time // by task: when it was last seen as meant to run
 	silentSince        time.Time            // zero while the daemon answers
@@ -281,7 +280,6 @@ func (r *rollout) showProgress(ctx context.Context) {
 
 		r.outages.note(s, r.now())
 		r.announceOutage(s)
-		r.announceRerun(s)
 		if s.canaries.IsOpen() && s.Canary.PromoteAfter > 0 {
 			r.deadline.grant(s.ID, s.Canary.PromoteAfter+verdictDelay)
 		}

@@ -115,7 +115,6 @@ func readAndLoad(opts Options, load func(*adapter)) (*adapter, error) {
 		if err == nil {
 			load(a)
 			a.checkDotEnv()
-			a.warnOfUnusedLocalValues()
 		}
 		done <- err
 	}()
