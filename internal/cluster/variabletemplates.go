@@ -46,6 +46,11 @@ func (t *VariableTemplate) size() int {
 	return size
 }
 
+// HasTemplates reports whether a variable of the set has a [Variable.Template].
+func (s VariableSet) HasTemplates() bool {
+	return slices.ContainsFunc(s.Variables, func(v Variable) bool { return v.Template != nil })
+}
+
 // findSource returns the stored variable that a reference means, and whether there is one.
 func (s VariableSet) findSource(r VariableReference) (Variable, bool) {
 	for _, file := range r.Files {

@@ -47,6 +47,7 @@ func Plan(ctx context.Context, p Project) (planned Planned, err error) {
 	p.warnOfProductionHosts()
 	warnOfSkippedMigrations(p.out, p.stack, p.before, p.scope.skippedMigrations)
 	warnOfStaleEnvMounts(p.out, p.stack)
+	p.images().warnOfDeletedDigests(ctx)
 
 	review, err := p.reviewPlan(ctx, newConsent(p.opts, p.before))
 	return Planned{p, review}, err

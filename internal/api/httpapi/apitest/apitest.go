@@ -60,6 +60,8 @@ func authorize(image reference.Named, auth *registry.AuthConfig) error {
 	switch name := reference.FamiliarName(image); {
 	case name == "absent":
 		return errdefs.ErrNotFound.WithMessage("the registry has no " + name)
+	case name == "collected" && strings.Contains(image.String(), "@"): // its registry keeps only tags
+		return errdefs.ErrNotFound.WithMessage("manifest unknown")
 	case strings.HasPrefix(name, "secret/") && auth == nil:
 		return errdefs.ErrUnauthenticated.WithMessage("the registry wants credentials for " + name)
 	}

@@ -115,6 +115,7 @@ func readAndLoad(opts Options, load func(*adapter)) (*adapter, error) {
 		if err == nil {
 			load(a)
 			a.checkDotEnv()
+			a.warnOfUnusedLocalValues()
 		}
 		done <- err
 	}()

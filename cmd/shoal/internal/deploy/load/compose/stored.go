@@ -1,7 +1,9 @@
 package compose
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"path/filepath"
@@ -77,6 +79,71 @@ func (a *adapter) warnOfOverrides(file string, local map[string]string) {
 	if !slices.Contains(a.findings, f) {
 		a.findings = append(a.findings, f)
 	}
+}
+
+// warnOfUnusedLocalValues names the values of the shell or of --env-file that a stored reference does not follow. Its
+// user may expect `RELEASE=2 shoal deploy` to change a stored IMAGE=app:${RELEASE}.
+func (a *adapter) warnOfUnusedLocalValues() {
+	if !a.Stored.HasTemplates() {
+		return
+	}
+
+	var referrers, names []string
+	for _, id := range a.Stored.WithSources(a.listUsedStored()) {
+		v, _ := a.Stored.Find(id)
+		if v.Template == nil {
+			continue
+		}
+
+		for _, r := range v.Template.References {
+			local, isGiven := a.findGiven(r.Name)
+			if isGiven && !a.isAutomatic(r.Name) && local != a.resolveReference(r) {
+				referrers, names = append(referrers, v.Name), append(names, r.Name)
+			}
+		}
+	}
+
+	if len(names) > 0 {
+		a.findings = append(a.findings, finding{file: a.Files[0], text: fmt.Sprintf(
+			"the value of %s in your shell or --env-file does not reach %s, since a stored reference follows only "+
+				"stored variables: use 'shoal env set'", listNames(names), listNames(referrers))})
+	}
+}
+
+// listUsedStored returns the stored variables whose values the files have taken.
+func (a *adapter) listUsedStored() (used []cluster.VariableID) {
+	for _, ref := range a.inputs.references {
+		if ref.Source == cluster.InputFromSwarm {
+			used = append(used, cluster.VariableID{File: cluster.DotEnv, Name: ref.Name})
+		}
+	}
+	for _, v := range a.Stored.Variables {
+		if _, isRead := a.inputs.entries[v.File]; isRead {
+			used = append(used, v.VariableID)
+		}
+	}
+
+	slices.SortFunc(used, cluster.VariableID.Compare)
+	return slices.Compact(used)
+}
+
+// findGiven returns a variable of the shell or of --env-file.
+func (a *adapter) findGiven(name string) (string, bool) {
+	if value, isSet := a.Env[name]; isSet {
+		return value, true
+	}
+	value, isSet := a.dotEnv[name]
+	return value, isSet && a.hasGivenEnvFiles()
+}
+
+// resolveReference returns the value that the swarm gives a reference.
+func (a *adapter) resolveReference(r cluster.VariableReference) string {
+	for _, file := range r.Files {
+		if v, isStored := a.Stored.Find(cluster.VariableID{File: file, Name: r.Name}); isStored {
+			return v.Value
+		}
+	}
+	return *cmp.Or(r.Fallback, new(""))
 }
 
 // ListStaleEnvMounts returns the mounts of an env file that lacks a value which the swarm stores for that file. Stored
