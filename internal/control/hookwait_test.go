@@ -121,11 +121,11 @@ func (r *releases) task(name string) *cluster.Task {
 // exit ends the running task with that name.
 func (r *releases) exit(name string, code int) {
 	r.Helper()
-	status := swarm.TaskStatus{State: swarm.TaskStateComplete, ContainerStatus: &swarm.ContainerStatus{ExitCode: code}}
+	ended := swarm.TaskStatus{State: swarm.TaskStateComplete, ContainerStatus: &swarm.ContainerStatus{ExitCode: code}}
 	if code != 0 {
-		status.State = swarm.TaskStateFailed
+		ended.State = swarm.TaskStateFailed
 	}
-	r.Report(r.task(name).ID, status)
+	r.Report(r.task(name).ID, ended)
 	r.Settle()
 }
 

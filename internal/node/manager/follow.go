@@ -104,7 +104,7 @@ func (m *Manager) newHooks() http.Handler {
 	}}
 }
 
-func (m *Manager) hurry(_ context.Context, stack string) error {
-	m.follower.Hurry(stack)
+func (m *Manager) hurry(_ context.Context, name string) error {
+	m.follower.Hurry(name)
 	return nil
 }
