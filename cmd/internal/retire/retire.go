@@ -14,7 +14,6 @@ import (
 	"github.com/moby/moby/client"
 
 	"shoal.dev/shoal/cmd/internal/setup"
-	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/intent"
 )
 
@@ -169,7 +168,9 @@ type slot struct {
 
 // holdsUp reports whether t has yet to stop on the drained node n, or to start elsewhere in one of n's slots.
 func holdsUp(t swarm.Task, n swarm.Node, slots map[slot]bool) bool {
-	if cluster.Terminal(t.Status.State) {
+	switch t.Status.State {
+	case swarm.TaskStateComplete, swarm.TaskStateShutdown, swarm.TaskStateFailed, swarm.TaskStateRejected,
+		swarm.TaskStateOrphaned, swarm.TaskStateRemove:
 		return false
 	}
 

@@ -202,8 +202,12 @@ func Open(cfg Config) (*Manager, error) {
 		store:      store.New(),
 		superseded: make(chan struct{}),
 	}
-	toPeers := link.DialConfig{Identity: cfg.Identity, Handler: cfg.NodeHandler, Dial: cfg.Dial, Log: cfg.Log}
-	m.peers = newLinkPool(toPeers)
+	m.peers = newLinkPool(link.DialConfig{
+		Identity: cfg.Identity,
+		Handler:  cfg.NodeHandler,
+		Dial:     cfg.Dial,
+		Log:      cfg.Log,
+	})
 	m.store.SetClock(cfg.Clock)
 	m.dns = &site.Publisher{Store: m.store, Log: cfg.Log, Route53: cfg.Cloud.Route53()}
 	m.registry = m.newRegistry()

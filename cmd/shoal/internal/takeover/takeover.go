@@ -66,7 +66,12 @@ func newTakeover(f *fleet.Fleet, r *request, preview previewer, out io.Writer) *
 	return &takeover{
 		request: r,
 		kinds: map[string]kind{
-			kindService:   &services{fleet: f, request: r, carrier: carrier, preview: preview},
+			kindService: &services{
+				fleet:   f,
+				request: r,
+				carrier: carrier,
+				preview: preview,
+			},
 			kindContainer: &containers{fleet: f, request: r},
 		},
 		carrier:  carrier,
