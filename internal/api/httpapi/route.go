@@ -39,7 +39,7 @@ type Needs struct {
 }
 
 // handlerFunc serves a request. If it returns nil without writing, the response has the route's status. Its
-// body is empty, or {} if the route says that it returns that.
+// body is empty, unless the route declares an empty JSON object as its response.
 type handlerFunc func(c *call) error
 
 // key identifies the route in the tables of package compat.

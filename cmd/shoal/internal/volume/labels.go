@@ -9,7 +9,7 @@ import (
 )
 
 // addLabelWarning makes `volume create` warn of settings among its labels. The managers read settings only from
-// services: a node must not choose the backup place whose key it gets.
+// services: a node must not choose the backup repository whose key it gets.
 func addLabelWarning(root *cobra.Command, cli command.Cli) {
 	if create, rest, err := root.Find([]string{"volume", "create"}); err == nil && len(rest) == 0 {
 		create.PostRun = func(cmd *cobra.Command, _ []string) { warnOfLabelFlags(cli, cmd) }
