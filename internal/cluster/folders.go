@@ -30,13 +30,11 @@ const folderTop = "files"
 // Project is what a stack remembers of the folder from which it is deployed. It outlasts the stack's removal for as
 // long as one of its volumes does.
 type Project struct {
-	// Host and Dir say where the last deploy has read the Compose file. Dir has slashes.
+	// Host and Dir say where the last deploy has read the Compose file. Dir has slashes. A Git deployment has no Host.
 	Host, Dir string
 	Origin    ProjectOrigin `json:",omitzero"`
 	// DirID is what Host knows the folder by, also under another name. It may be empty.
 	DirID string `json:",omitempty"`
-	// WasNamedAfterFolder means that the stack has its name from a folder, which may have another by now.
-	WasNamedAfterFolder bool `json:",omitempty"`
 	// Signature is equal for Compose files with the same services, repositories of images and ./ mounts.
 	Signature string `json:",omitempty"`
 	// Mounted has the paths of all ./ mounts, and Folders those that last or have lasted.
@@ -46,6 +44,17 @@ type Project struct {
 	Ignored []string `json:",omitempty"`
 	// BindsOn is the ID of the node whose Dir the services mount directly, by `--mounts bind`.
 	BindsOn string `json:",omitempty"`
+}
+
+// HasFolderOf reports whether both projects were read from one folder, whatever its name was at the time.
+func (p Project) HasFolderOf(other Project) bool {
+	isRenamed := p.DirID != "" && p.DirID == other.DirID
+	return isRenamed || (p.Host != "" && p.Host == other.Host && p.Dir == other.Dir)
+}
+
+// HasRemoteOf reports whether both projects are known to come from one Git repository.
+func (p Project) HasRemoteOf(other Project) bool {
+	return len(p.Origin.Remotes) > 0 && len(other.Origin.Remotes) > 0 && !p.Origin.IsOtherThan(other.Origin)
 }
 
 // Folder is a lasting path of a project.

@@ -201,7 +201,6 @@ func (s *submission) mergeProject(snap *store.Snapshot) cluster.Project {
 	}
 
 	merged := *s.Project
-	merged.WasNamedAfterFolder = before.WasNamedAfterFolder || s.IsNamedAfterFolder
 	merged.Folders, merged.Ignored = slices.Clone(merged.Folders), before.Ignored
 	for _, f := range before.Folders {
 		if merged.FindFolder(f.Path).Volume == "" && history.IsTracked(snap, f.Volume) {
@@ -213,53 +212,64 @@ func (s *submission) mergeProject(snap *store.Snapshot) cluster.Project {
 	return merged
 }
 
-// findOtherProjects finds the stacks that have the data which a submission's new ./ mounts would show under Compose,
-// where a path is the same folder whatever its project is called.
+// Under Compose, the data of a ./ mount belongs to its folder, and here it belongs to its stack. The two agree while
+// each folder has one stack, and each stack one folder.
+
+// findOtherProjects finds the stacks that have the data which a submission's new ./ mounts would show under Compose.
 func (s *submission) findOtherProjects(ctx context.Context, snap *store.Snapshot) (found []destructive.Change) {
 	if s.Project == nil || s.Project.BindsOn != "" || snap.Preview(s.stack) != nil {
 		return nil
 	}
 
-	own, before := *s.Project, history.LoadStack(snap, s.stack).Project
+	refuse := func(advice, format string, args ...any) {
+		found = append(found, destructive.Change{
+			Code:   check.OtherProject,
+			Kind:   shoalapi.AllowNewPaths,
+			Text:   fmt.Sprintf(format, args...),
+			Advice: advice,
+		})
+	}
+
+	own, before := *s.Project, keepFoldersWithData(snap, history.LoadStack(snap, s.stack).Project)
+	isMounted := func(f cluster.Folder) bool { return own.FindFolder(f.Path).Volume != "" }
+	isKnown := before.Host == "" || own.Dir == before.Dir || own.HasFolderOf(before) || own.HasRemoteOf(before)
+	if i := slices.IndexFunc(before.Folders, isMounted); i >= 0 && s.IsNamedAfterFolder && !isKnown {
+		refuse(fmt.Sprintf("if this is that project, add -p %s; otherwise give it its own `name:`", s.stack),
+			"the stack %s was deployed from %s, and this folder would get its data in %s",
+			s.stack, before.Dir, spellPath(before.Folders[i].Path))
+	}
+
 	isNew := len(snap.StackServices(s.stack)) == 0 && len(before.Folders) == 0
+	startsEmpty := func(f cluster.Folder) bool {
+		return isMounted(f) && !history.IsTracked(snap, own.FindFolder(f.Path).Volume)
+	}
+
 	for other := range store.List[*cluster.Stack](snap) {
-		p := other.Project
-		isSameDir := p.Host == own.Host && p.Dir == own.Dir
-		isSibling := isSameDir && !p.WasNamedAfterFolder // such as staging
-		if other.ID == s.stack || isSibling || snap.Preview(other.ID) != nil || !visible.To(ctx).SeesStack(other.ID) {
+		if other.ID == s.stack || snap.Preview(other.ID) != nil || !visible.To(ctx).SeesStack(other.ID) {
 			continue
 		}
 
-		p.Folders = slices.DeleteFunc(slices.Clone(p.Folders), func(f cluster.Folder) bool {
-			return !history.IsTracked(snap, f.Volume)
-		})
-		startsEmpty := func(f cluster.Folder) bool {
-			now := own.FindFolder(f.Path).Volume
-			return now != "" && !history.IsTracked(snap, now)
-		}
-
-		hasRemotes := len(p.Origin.Remotes) > 0 && len(own.Origin.Remotes) > 0
-		isRenamed := p.DirID != "" && p.DirID == own.DirID
-		isSameProject := isRenamed || p.Signature == own.Signature || (hasRemotes && !p.Origin.IsOtherThan(own.Origin))
-		if i := slices.IndexFunc(p.Folders, startsEmpty); i >= 0 && isNew && s.IsNamedAfterFolder && isSameProject {
-			found = append(found, destructive.Change{
-				Code: check.OtherProject,
-				Kind: shoalapi.AllowNewPaths,
-				Text: fmt.Sprintf("the stack %s has this project's data in %s, and the new stack %s would start without it",
-					other.ID, spellPath(p.Folders[i].Path), s.stack),
-				Advice: "to go on with that data, add -p " + other.ID,
-			})
-		} else if shared := findSharedPath(own, before, p); shared != "" && !isSameDir {
-			found = append(found, destructive.Change{
-				Code: check.OtherProject,
-				Kind: shoalapi.AllowNewPaths,
-				Text: fmt.Sprintf("the stack %s mounts %s too, and two stacks do not see each other's files there",
-					other.ID, spellPath(shared)),
-				Advice: "to share them, give both a volume with the same `name`",
-			})
+		p := keepFoldersWithData(snap, other.Project)
+		isClone := s.IsNamedAfterFolder && (p.Signature == own.Signature || p.HasRemoteOf(own))
+		if i := slices.IndexFunc(p.Folders, startsEmpty); i >= 0 && isNew && (p.HasFolderOf(own) || isClone) {
+			refuse("to go on with that stack and its data, add -p "+other.ID,
+				"the stack %s has this project's data in %s, and the new stack %s would start without it",
+				other.ID, spellPath(p.Folders[i].Path), s.stack)
+		} else if shared := findSharedPath(own, before, p); shared != "" && p.Dir != own.Dir {
+			refuse("to share them, give both a volume with the same `name`",
+				"the stack %s mounts %s too, and two stacks do not see each other's files there",
+				other.ID, spellPath(shared))
 		}
 	}
 	return found
+}
+
+// keepFoldersWithData returns a project without the folders whose volumes do not exist.
+func keepFoldersWithData(snap *store.Snapshot, p cluster.Project) cluster.Project {
+	p.Folders = slices.DeleteFunc(slices.Clone(p.Folders), func(f cluster.Folder) bool {
+		return !history.IsTracked(snap, f.Volume)
+	})
+	return p
 }
 
 // findSharedPath returns a path that a project begins to mount, and that is the same folder on the client as a path of

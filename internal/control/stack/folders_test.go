@@ -1,10 +1,13 @@
 package stack_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
@@ -61,4 +64,56 @@ func TestTheFolderOfAnAdminOnlyServiceNeedsAnAdmin(t *testing.T) {
 	w.want(w.AllowFolderUse(w.anna, "shop", shoalapi.FolderUse{Volume: "shop_files-conf", Action: "push"}), "need an admin")
 	w.want(w.IgnoreFiles(w.anna, "shop", ignored), "need an admin")
 	w.want(w.IgnoreFiles(w.root, "shop", ignored), "")
+}
+
+func TestAFolderHasOneStackAndAStackOneFolder(t *testing.T) {
+	remote := cluster.ProjectOrigin{Remotes: []string{"git.test/shop"}}
+	first := cluster.Project{Host: "laptop", Dir: "/a/s", DirID: "1"}
+	renamed := cluster.Project{Host: "laptop", Dir: "/a/t", DirID: "1"}
+	elsewhere := cluster.Project{Host: "laptop", Dir: "/b/s", DirID: "2"}
+
+	for name, c := range map[string]struct {
+		stack              string
+		project            cluster.Project
+		isNamed, isInClone bool
+		want               string
+	}{
+		"the same folder":            {stack: "s", project: first},
+		"it gets a name":             {"t", first, true, false, "add -p s"},
+		"it is renamed":              {"t", renamed, false, false, "add -p s"},
+		"it is renamed and named":    {"t", renamed, true, false, "add -p s"},
+		"another folder of its name": {"s", elsewhere, false, false, "was deployed from /a/s"},
+		"that one names the stack":   {stack: "s", project: elsewhere, isNamed: true},
+		"that one is a clone":        {stack: "s", project: elsewhere, isInClone: true},
+		"a clone of another name":    {"t", elsewhere, false, true, "add -p s"},
+		"a clone with its own name":  {"t", elsewhere, true, true, ""},
+		"another project":            {stack: "t", project: elsewhere},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				submission := func(stack string, p cluster.Project) shoalapi.Submission {
+					volume := stack + "_files-data"
+					p.Mounted, p.Signature = []string{"data"}, p.DirID
+					p.Folders = []cluster.Folder{{Path: "data", Volume: volume, Subpath: "."}}
+
+					s := stackOf(part("web", 1, mounting(volume), func(spec *swarm.ServiceSpec) {
+						spec.Name, spec.Labels[cluster.LabelStack] = stack+"_web", stack
+					}))
+					s.Project, s.Inputs = &p, &cluster.Inputs{}
+					if c.isInClone {
+						p.Origin, s.Inputs.Origin = remote, remote
+					}
+					return s
+				}
+				r.submitAll(submission("s", first))
+
+				second := submission(c.stack, c.project)
+				second.IsNamedAfterFolder = !c.isNamed
+				_, err := r.stacks.SubmitStack(r.Context(), c.stack, second)
+				if want := cmp.Or(c.want, "<nil>"); !strings.Contains(fmt.Sprint(err), want) {
+					r.Errorf("got the error %v, want %q", err, want)
+				}
+			})
+		})
+	}
 }

@@ -73,7 +73,10 @@ func (p Project) describeProject(planned projectFiles) *cluster.Project {
 
 	project := &cluster.Project{Host: before.Host, Dir: planned.stack.Dir, DirID: before.DirID}
 	project.BindsOn = p.opts.Compose.BindsOn
-	if !p.opts.HasNoFolder {
+	switch {
+	case p.opts.Commit != nil: // the checkouts of all stacks have one path
+		project.Host, project.DirID = "", ""
+	case !p.opts.HasNoFolder:
 		project.DirID = source.IdentifyFolder(p.stack.Dir())
 		project.Host, _ = os.Hostname() // without one, all clients count as one
 	}
