@@ -78,7 +78,8 @@ func (d draft) checkDestructive(
 	stack, deployed := history.LoadStack(before, sub.stack), listSpecsInForce(before, sub.stack)
 	had := control.DescribeStack(ctx, before, sub.stack, deployed)
 	has := control.DescribeStack(ctx, d.State(), sub.stack, specs)
-	had.Inputs, has.Inputs, has.Leftovers = stack.InputsInForce(), sub.Inputs, sub.leftovers
+	had.Inputs, has.Inputs = stack.InputsInForce(), sub.Inputs
+	has.Leftovers, has.Declared = sub.leftovers, sub.Keep
 	has.IsFromGit = sub.Commit != nil
 	has.MayLackMounts = d.Manager.IsFork() && sub.IsUnfinished
 	had.Stored = before.VariablesForDeploy(sub.stack).Variables

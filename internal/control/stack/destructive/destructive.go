@@ -34,6 +34,8 @@ type Stack struct {
 	Specs map[string]swarm.ServiceSpec
 	// Leftovers names those that are not part of the deploy, and keep running.
 	Leftovers []string
+	// Declared names those of them that are still in the files, so that no new service is one under another name.
+	Declared []string
 	// Inputs is nil if they are unknown.
 	Inputs *cluster.Inputs
 	// MayLackMounts means that its specs have placeholders for some mounts. It matters only after a change.
@@ -190,7 +192,7 @@ func (v *inventory) find(name string) *service {
 // findSuccessors returns the services that take the place of old: itself, or, if it has left the files, the new
 // services that may be it under another name.
 func findSuccessors(old *service, before, after *inventory) []*service {
-	if same := after.find(old.name); same != nil && !same.isLeftover {
+	if same := after.find(old.name); same != nil && (!same.isLeftover || slices.Contains(after.Declared, old.name)) {
 		return []*service{same}
 	}
 

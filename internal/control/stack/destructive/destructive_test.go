@@ -16,8 +16,9 @@ import (
 	"shoal.dev/shoal/internal/lib/strlist"
 )
 
-// stackOf builds the stack s from services between semicolons. Each is a name, which ends in ? for a leftover, and
-// words for [addSetting]. Those whose names begin with t_ or p_ are neighbors, and stack p is protected.
+// stackOf builds the stack s from services between semicolons. Each is a name, which ends in ? for a leftover and in
+// +? for one that is still in the files, and words for [addSetting]. Those whose names begin with t_ or p_ are
+// neighbors, and stack p is protected.
 func stackOf(services string) Stack {
 	stack := Stack{Specs: map[string]swarm.ServiceSpec{}, Secrets: map[string][]byte{"1": {1}, "1b": {1}, "2": {2}}}
 	for service := range strings.SplitSeq(services, ";") {
@@ -27,6 +28,11 @@ func stackOf(services string) Stack {
 		}
 
 		name, isLeftover := strings.CutSuffix(words[0], "?")
+		name, isDeclared := strings.CutSuffix(name, "+")
+		if isDeclared {
+			stack.Declared = append(stack.Declared, name)
+		}
+
 		spec := swarm.ServiceSpec{EndpointSpec: &swarm.EndpointSpec{}}
 		spec.Name, spec.Labels = name, map[string]string{cluster.LabelStack: name[:1]}
 		spec.TaskTemplate.ContainerSpec = &swarm.ContainerSpec{Image: "app"}
@@ -125,6 +131,8 @@ func TestCompareSpecs(t *testing.T) {
 		{"the same with a VOLUME", "s_db :/d", "s_pg :/d", "new-paths!"},
 		{"the same, built", "s_db :/d" + built("db", "1"), "s_pg :/d" + built("pg", "1"), "new-paths!"},
 		{"the same, built anew", "s_db :/d" + built("db", "1"), "s_pg :/d" + built("pg", "2"), "data"},
+		{"a rename to a VOLUME without --prune", "s_db v:/d", "s_db? v:/d; s_pg :/d", "new-paths!"},
+		{"a test database, deployed alone", "s_db v:/d", "s_db+? v:/d; s_test :/d", ""},
 		{"a further database", "s_db v:/d", "s_db? v:/d; s_pg w:/d", ""},
 		{"a renamed project", "", "s_db v:/d; t_db v:/d", "data!"},
 		{"a volume that was shared before", "s_db v:/d", "s_db v:/d; p_db v:/d", ""},
