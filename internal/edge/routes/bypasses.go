@@ -116,7 +116,7 @@ func (w Bypass) IsWithin(key string) bool {
 func (x *Index) ListBypasses(host, rule string, isEnough func([]Check) bool) (bypasses []Bypass) {
 	x.visitRequests(host, rule, func(w Bypass, routes Table) {
 		for _, e := range x.listRecipients(routes, w, rule) {
-			if !x.Serves(e) || !e.Forwards(w.Scheme, w.Host, w.Path) || isEnough(e.ChecksAt(w.Path)) {
+			if !x.Serves(e) || !e.Forwards(w.Scheme, w.Host) || isEnough(e.ChecksAt(w.Path)) {
 				continue
 			}
 

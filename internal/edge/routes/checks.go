@@ -81,16 +81,32 @@ func (e *Entry) ChecksAt(path string) []Check {
 	return e.Checks[2:] // the sign-in's two come first
 }
 
-// Forwards reports whether the route's labels send a request on to a service, and do not only redirect it.
-func (e *Entry) Forwards(scheme, host, path string) bool {
+// Forwards reports whether the route's labels may send any request for a host on to a service. It is false only if
+// they are sure to redirect them all.
+func (e *Entry) Forwards(scheme, host string) bool {
 	return e.hasService && !slices.ContainsFunc(e.redirects, func(m httproute.Middleware) bool {
 		if m.RedirectScheme != nil {
 			return m.RedirectScheme.Scheme != scheme
 		}
-
-		isRedirected, _ := regexp.MatchString(m.RedirectRegex.Regex, scheme+"://"+host+path) // it was validated
-		return isRedirected
+		return movesOrigin(m.RedirectRegex, scheme+"://"+host)
 	})
+}
+
+var (
+	// openEnd matches an end such as "(.*)$", which takes any rest of a URL.
+	openEnd = regexp.MustCompile(`([^\\]\.[*+]\)*)\$$`)
+	// lookAhead matches the assertions by which more text can undo a match.
+	lookAhead = regexp.MustCompile(`\$|\\[zbB]`)
+)
+
+// movesOrigin reports whether a redirect sends the requests for an origin to another one, whatever follows the host
+// name. The visitor chooses that: "^https://a.org/" lets "https://a.org:443/" pass.
+func movesOrigin(m *httproute.RedirectRegex, origin string) bool {
+	re, err := regexp.Compile(m.Regex)
+	if err != nil || lookAhead.MatchString(openEnd.ReplaceAllString(m.Regex, "$1")) {
+		return false
+	}
+	return !strings.HasPrefix(re.ReplaceAllString(origin, m.Replacement), origin)
 }
 
 // Schemes returns "https" and "http", as far as the route serves them.

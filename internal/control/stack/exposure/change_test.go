@@ -178,6 +178,12 @@ const (
 	exception = " traefik.http.routers.e.tls=true traefik.http.routers.e.rule=Host(`a.test`)&&"
 	allowlist = uses + "l traefik.http.middlewares.l.ipallowlist.sourcerange="
 	balancer  = " traefik.http.services.s.loadbalancer.server.port=80"
+	// redirect defines the middleware x, whose pattern follows.
+	redirect = " traefik.http.middlewares.x.redirectregex.replacement=https://${1}" +
+		" traefik.http.middlewares.x.redirectregex.regex="
+	stripWWW = redirect + `^https?://(?:www\.)?(.+)`
+	www      = " traefik.http.routers.o.tls=true traefik.http.routers.o.rule=Host(`www.a.test`)" +
+		" traefik.http.routers.o.middlewares=x"
 )
 
 var changes = []change{
@@ -233,6 +239,16 @@ var changes = []change{
 	{"plain HTTP that only redirects", "web" + host + login, "web" + host + login +
 		" traefik.http.routers.o.rule=Host(`a.test`) traefik.http.routers.o.middlewares=x" +
 		" traefik.http.middlewares.x.redirectscheme.scheme=https", ""},
+	{"a login behind a redirect that changes nothing", "web" + host + login + uses + "x,m" + stripWWW,
+		"web" + host + uses + "x" + stripWWW, "refused a.test"},
+	{"a sign-in behind it", "web" + host + signIn + uses + "x" + stripWWW, "web" + host + uses + "x" + stripWWW,
+		"refused a.test"},
+	{"a host that it moves", "web" + host + login, "web" + host + login + www + stripWWW, ""},
+	{"the same up to the end", "web" + host + login, "web" + host + login + www + stripWWW + "$", ""},
+	{"a host of which some paths move", "web" + host + login,
+		"web" + host + login + www + redirect + `^https://www\.(.*[^/])$`, "refused www.a.test"},
+	{"one that stays if it is asked with a port", "web" + host + login,
+		"web" + host + login + www + redirect + `^https://www\.(a\.test/.*)`, "refused www.a.test"},
 	{"a router for another's balancer", "adm" + balancer + host + login,
 		"adm" + balancer + host + login + "; web traefik.http.routers.o.rule=Host(`b.test`)" +
 			" traefik.http.routers.o.service=s",

@@ -138,7 +138,7 @@ func (v *view) listSites(blocking routes.Table) (sites []Route) {
 			if r.host != "" {
 				site.entry = v.index.FindRecipient(scheme, r.host, r.path)
 			}
-			if site.entry == nil || !site.entry.Forwards(scheme, r.host, r.path) {
+			if site.entry == nil || !site.entry.Forwards(scheme, r.host) {
 				continue
 			}
 

@@ -1,7 +1,6 @@
 package exposure
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -132,9 +131,8 @@ func (v *view) hasOneRule(host string) bool {
 
 // listOpenSchemes returns the schemes over which a route passes a host's requests on to a service.
 func (v *view) listOpenSchemes(e *routes.Entry, host string) (schemes []string) {
-	path := cmp.Or(slices.Concat(v.index.Rule(e.Route.Rule).Prefixes, []string{"/"})...) + "~"
 	for _, scheme := range e.Schemes() {
-		if v.index.Serves(e) && e.Forwards(scheme, host, path) {
+		if v.index.Serves(e) && e.Forwards(scheme, host) {
 			schemes = append(schemes, scheme)
 		}
 	}
