@@ -41,6 +41,8 @@ type Rule struct {
 	LimitsHosts  bool
 	// NamesClients means that the rule admits some requests by their client's address, and not only excludes some.
 	NamesClients bool
+	// OnlyClients lists subnets outside which the rule matches no client. It is nil if any client may match.
+	OnlyClients []netip.Prefix
 }
 
 // ParseRule parses a rule in the syntax of Traefik 2 or 3, such as "Host(`a.org`) && !PathPrefix(`/admin`)".
@@ -88,6 +90,11 @@ func (p *ruleParser) parseList(operator string, parse func() (Rule, error), join
 }
 
 func either(a, b Rule) Rule {
+	var onlyClients []netip.Prefix
+	if a.OnlyClients != nil && b.OnlyClients != nil {
+		onlyClients = append(a.OnlyClients, b.OnlyClients...)
+	}
+
 	return Rule{
 		Match: func(r *Request) bool { return a.Match(r) || b.Match(r) },
 		Covers: func(host, path string, ifUnknown bool) bool {
@@ -100,6 +107,7 @@ func either(a, b Rule) Rule {
 		HostPatterns: append(a.HostPatterns, b.HostPatterns...),
 		LimitsHosts:  a.LimitsHosts && b.LimitsHosts,
 		NamesClients: a.NamesClients || b.NamesClients,
+		OnlyClients:  onlyClients,
 	}
 }
 
@@ -116,6 +124,7 @@ func both(a, b Rule) Rule {
 		HostPatterns: append(a.HostPatterns, b.HostPatterns...),
 		LimitsHosts:  a.LimitsHosts || b.LimitsHosts,
 		NamesClients: a.NamesClients || b.NamesClients,
+		OnlyClients:  append(a.OnlyClients, b.OnlyClients...),
 	}
 }
 
@@ -223,6 +232,9 @@ func newMatcher(name, value string) (Rule, error) {
 		subnet, err := ParseSubnet(value)
 		rule := newCondition(func(r *Request) bool { return subnet.Contains(r.Client) })
 		rule.NamesClients = true
+		if subnet.Bits() > 0 {
+			rule.OnlyClients = []netip.Prefix{subnet}
+		}
 		return rule, err
 	}
 

@@ -22,11 +22,9 @@ const (
 	BasicAuth
 	ForwardAuth
 	Allowlist
-	ClientRule        // the matcher ClientIP in the router's rule
+	ClientRule        // a router's rule that matches only the clients in its ClientIP
 	UnknownMiddleware // one whose definition was not found, and which may be any check
 )
-
-var clientMatchers = regexp.MustCompile(`(?i)ClientIP\s*\([^)]*\)`)
 
 // Check is something that a route's labels ask of its visitors.
 type Check struct {
@@ -34,7 +32,7 @@ type Check struct {
 	// Name is set for a middleware.
 	Name string
 
-	// allowed lists the logins, or has the one server or matchers that decide.
+	// allowed lists the logins, or has the one server that decides.
 	allowed  []string
 	subnets  []netip.Prefix
 	strategy *httproute.IPStrategy
@@ -68,8 +66,12 @@ func (e *Entry) addChecksBesideMiddlewares() {
 			Check{Kind: OriginCheck, allowed: access.Origins.List()})
 		e.OpenPaths = access.Open
 	}
-	if matchers := clientMatchers.FindAllString(e.Route.Rule, -1); len(matchers) > 0 {
-		e.Checks = append(e.Checks, Check{Kind: ClientRule, allowed: matchers})
+
+	if !strings.Contains(strings.ToLower(e.Route.Rule), "clientip") { // spares most routes a second parsing
+		return
+	}
+	if rule, err := httproute.ParseRule(e.Route.Rule); err == nil && rule.OnlyClients != nil {
+		e.Checks = append(e.Checks, Check{Kind: ClientRule, subnets: rule.OnlyClients})
 	}
 }
 

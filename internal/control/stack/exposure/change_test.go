@@ -178,6 +178,8 @@ const (
 	exception = " traefik.http.routers.e.tls=true traefik.http.routers.e.rule=Host(`a.test`)&&"
 	allowlist = uses + "l traefik.http.middlewares.l.ipallowlist.sourcerange="
 	balancer  = " traefik.http.services.s.loadbalancer.server.port=80"
+	// second is a router without a check on another host.
+	second = " traefik.http.routers.o.tls=true traefik.http.routers.o.rule=Host(`b.test`)"
 	// redirect defines the middleware x, whose pattern follows.
 	redirect = " traefik.http.middlewares.x.redirectregex.replacement=https://${1}" +
 		" traefik.http.middlewares.x.redirectregex.regex="
@@ -228,6 +230,16 @@ var changes = []change{
 	{"one by pattern that stays", "web" + host + login + exception + "PathRegexp(`^/h`)",
 		"web" + host + login + asBob + exception + "PathRegexp(`^/h`)", "wider a.test"},
 	{"a dropped ClientIP", "web" + host + "&&ClientIP(`10.0.0.0/8`)", "web" + host, "refused a.test"},
+	{"a narrower ClientIP", "web" + host + "&&ClientIP(`10.0.0.0/8`)", "web" + host + "&&ClientIP(`10.0.0.0/9`)", ""},
+	{"a wider one", "web" + host + "&&ClientIP(`10.0.0.0/9`)", "web" + host + "&&ClientIP(`10.0.0.0/8`)",
+		"wider a.test"},
+	{"a way around it", "web" + host + "&&ClientIP(`10.0.0.0/8`)",
+		"web" + host + "&&(ClientIP(`10.0.0.0/8`)||Method(`GET`))", "refused a.test"},
+	{"a host for some clients", "web" + host + login, "web" + host + login + second + "&&ClientIP(`10.0.0.1`)", ""},
+	{"one for all but some", "web" + host + login, "web" + host + login + second + "&&!ClientIP(`10.0.0.1`)",
+		"refused b.test"},
+	{"one for all", "web" + host + login, "web" + host + login + second + "&&ClientIP(`10.0.0.1`,`0.0.0.0/0`)",
+		"refused b.test"},
 	{"a wildcard's new exception", "web shoal.http=*.a.test" + signIn,
 		"web shoal.http=*.a.test" + signIn + "; www shoal.http=www.a.test", "refused www.a.test"},
 	{"a site beside that wildcard", "web shoal.http=*.a.test" + signIn,
