@@ -69,11 +69,14 @@ type Lock struct {
 // LockException is a route or port that bypasses a lock and is allowed to: it was there before the lock, or a user has
 // unlocked it.
 type LockException struct {
-	// Bypass is a scheme and a router's rule, an open path of the sign-in, or an address beside the lock's own.
+	// Bypass is a scheme and a router's rule, an open path of the sign-in, or an address beside the lock's own. A host
+	// name is followed by its router's rule, if that takes only some requests.
 	Bypass  string `json:"Way"`
 	Service string
 	// IsBeside means that the bypass leads to the same port of a container by another address.
 	IsBeside bool `json:",omitempty"`
+	// IsPartial means that this other address admits only some requests or clients, as a route for one path does.
+	IsPartial bool `json:",omitempty"`
 }
 
 // LockHolderOf returns the ID of the [Locks] for a service: its stack, or for a service without one a slash and its

@@ -187,6 +187,9 @@ func describeOpening(o exposure.Opening, holder string) string {
 	case o.Cause == exposure.HasShadowedCheck:
 		return fmt.Sprintf("the %s of %s would have no effect, because an open route of %s gets its requests",
 			o.Class, o.Address, o.Service)
+	case o.HasOtherCheck:
+		return fmt.Sprintf("other clients could reach %s at %s, around the %s of %s",
+			o.Service, o.Address, o.Class, o.Locked)
 	case o.Cause == exposure.BypassesCheck:
 		return fmt.Sprintf("anybody could reach %s at %s, around the %s of %s", o.Service, o.Address, o.Class, o.Locked)
 	}
@@ -199,6 +202,8 @@ func adviseOn(o exposure.Opening) string {
 		return "keep the label " + cluster.LabelEgress
 	case o.Cause == exposure.HasShadowedCheck:
 		return "remove that route, or give the check's router the same schemes and a higher priority"
+	case o.HasOtherCheck:
+		return "remove that port, or bind it to the same address"
 	case o.HasUnknownTarget:
 		return "remove that address, or give it a check too; if the route leads to another port of the container, " +
 			"name that port, as in shoal.http: HOST=80"

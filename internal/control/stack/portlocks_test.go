@@ -188,6 +188,10 @@ func TestOnlyAnAdminUnlocksABindAddress(t *testing.T) {
 		r.wantRefusal(r.Context(), listed, "add --unlock 8080/tcp")
 		r.wantRefusal(r.asOperator(), unlocking(listed, "8080/tcp"), "admin run:\n  shoal unlock --stack s 8080/tcp")
 
+		moved := stackOf(part("db", 1, serving(80), labeled(cluster.LabelPublishFrom, "192.0.2.1")))
+		moved.Services[0].Spec.EndpointSpec.Ports[0].PublishedPort = 8081
+		r.wantRefusal(r.asOperator(), unlocking(moved, "8081/tcp"), "admin run:\n  shoal unlock --stack s 8081/tcp")
+
 		request := shoalapi.UnlockRequest{Stack: "s", Addresses: []string{"8080"}}
 		if _, err := r.stacks.Unlock(r.asOperator(), request); !errdefs.IsPermissionDenied(err) {
 			r.Errorf("got %v for an operator, want a refusal", err)

@@ -197,6 +197,14 @@ func (x *Index) listRecipients(routes Table, request Bypass, rule string) (recip
 	return recipients
 }
 
+// CoversHost reports whether a rule is sure to match every request for a host.
+func (x *Index) CoversHost(host, text string) bool {
+	rule := x.Rule(text)
+	return !slices.ContainsFunc(append([]string{"/"}, rule.Prefixes...), func(path string) bool {
+		return !rule.Covers(host, path, false) || !rule.Covers(host, path+beyond, false)
+	})
+}
+
 // ListAddresses returns the shortest addresses that a rule may match on a host.
 func (x *Index) ListAddresses(host, text string) (addresses []string) {
 	rule, last := x.Rule(text), ""

@@ -63,6 +63,8 @@ type Opening struct {
 	NeedsAdmin     bool
 	// HasUnknownTarget means that a route names no port of the container, so that it may lead to any.
 	HasUnknownTarget bool
+	// HasOtherCheck means that the address is a port which is restricted, but not to the locked bind address.
+	HasOtherCheck bool
 }
 
 // Verdict is the result of [Judge].
@@ -174,13 +176,13 @@ func (j *judgement) judgeLock(lock *knownLock, now lockWithHolder, isLive bool) 
 		return
 	}
 
-	// If the service may be reached at another address already, a further host name opens nothing new.
+	// If everybody may reach all of the service at another address already, a further host name opens nothing new.
 	isOpenAnyway := (lock.Rule == "" || !isLive) &&
-		slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool { return e.IsBeside })
+		slices.ContainsFunc(lock.Exceptions, func(e cluster.LockException) bool { return e.IsBeside && !e.IsPartial })
 
 	known := lock.Lock
 	for _, w := range j.after.listBypasses(known, j.liveAfter) {
-		if hasException(known, w) || (w.isRoute && isOpenAnyway) {
+		if hasException(known, w) || (w.host != "" && isOpenAnyway) {
 			continue
 		}
 
@@ -188,6 +190,7 @@ func (j *judgement) judgeLock(lock *knownLock, now lockWithHolder, isLive bool) 
 		o.Address, o.Service = w.address, w.Service
 		if w.IsBeside {
 			o.Cause, o.HasUnknownTarget = BypassesCheck, w.hasUnknownTarget
+			o.HasOtherCheck = w.IsPartial && w.published.Protocol != ""
 			o.NeedsAdmin = lock.holder != j.Holder || (own.NeedsAdmin && w.published.Protocol != "")
 		}
 

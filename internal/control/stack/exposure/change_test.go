@@ -179,7 +179,9 @@ const (
 	allowlist = uses + "l traefik.http.middlewares.l.ipallowlist.sourcerange="
 	balancer  = " traefik.http.services.s.loadbalancer.server.port=80"
 	// second is a router without a check on another host.
-	second = " traefik.http.routers.o.tls=true traefik.http.routers.o.rule=Host(`b.test`)"
+	second       = " traefik.http.routers.o.tls=true traefik.http.routers.o.rule=Host(`b.test`)"
+	webhook      = second + "&&PathPrefix(`/webhook`)"
+	twoAddresses = "web 1:80 2:80 shoal.publish.address.1=10.0.0.1 shoal.publish.address.2=10.0.0.2"
 	// redirect defines the middleware x, whose pattern follows.
 	redirect = " traefik.http.middlewares.x.redirectregex.replacement=https://${1}" +
 		" traefik.http.middlewares.x.redirectregex.regex="
@@ -276,6 +278,13 @@ var changes = []change{
 	{"a host with a router of its own for it", "web" + site + admin + login,
 		"web" + site + ",b.test" + admin + login + " traefik.http.routers.o.rule=Host(`b.test`)&&PathPrefix(`/admin`)" +
 			" traefik.http.routers.o.tls=true traefik.http.routers.o.middlewares=m", ""},
+	{"a new host beside an open webhook", "web" + host + login + webhook, "web shoal.http=c.test", "refused c.test"},
+	{"the webhook's whole host", "web" + host + login + webhook, "web" + host + login + second, "refused b.test"},
+	{"another path of it", "web" + host + login + webhook, "web" + host + login + second + "&&PathPrefix(`/api`)",
+		"refused b.test/api"},
+	{"a host without its header", "web" + host + login + second + "&&Header(`Key`,`1`)", "web" + host + login + second,
+		"refused b.test"},
+	{"a host that is left with a webhook", "web" + host + login + second, "web" + host + login + webhook, ""},
 	{"a port past it", "web" + site + admin + login, "web 80:80" + site + admin + login, "refused 80/tcp"},
 	{"a port of another program", "web 80:80" + balancer + host + login, "web 80:80 22:22" + balancer + host + login,
 		""},
@@ -305,6 +314,10 @@ var changes = []change{
 	{"a port of an open site", "web" + site, "web 80:80" + site, ""},
 	{"a route to a private port", "web 80:80" + local, "web 80:80" + local + site, "refused a.test"},
 	{"a second route to it", "web 80:80" + local + site, "web 80:80" + local + site + ",b.test", ""},
+	{"all of it for one path", "web 80:80" + local + site + "/healthz", "web 80:80" + local + site, "refused a.test"},
+	{"another number with an allowlist", "db 1:1" + local, "db 2:1" + private, "refused 2/tcp"},
+	{"another number on loopback", "db 1:1" + at + "10.0.0.1", "db 2:1" + local, ""},
+	{"a route beside two private addresses", twoAddresses, twoAddresses + site, "refused a.test"},
 	{"the same with a sign-in", "web 80:80" + local, "web" + site + signIn, ""},
 	{"a route to a public port", "web 80:80" + at + "203.0.113.7", "web" + site, ""},
 
@@ -447,6 +460,15 @@ func TestAnExceptionEndsWhenNothingNeedsIt(t *testing.T) {
 	m.update(secure)
 	if c.After = m.store.Snapshot(); len(Judge(c).Openings) != 1 {
 		t.Errorf("got %+v, want plain HTTP refused", Judge(c).Openings)
+	}
+}
+
+func TestAnExceptionNarrowsWithItsRoute(t *testing.T) {
+	m := newMockSwarm(t)
+	m.force("web" + host + login + second)
+	m.force("web" + host + login + webhook)
+	if got := m.deploy("web" + host + login + second); got != "refused b.test" {
+		t.Errorf("got %q, want a refusal", got)
 	}
 }
 

@@ -146,8 +146,8 @@ type bypass struct {
 	// route is set if the bypass is a route at the lock's own address, and published if it is a port.
 	route     *routes.Bypass
 	published reach.PortRange
-	// isRoute is set for a route at another address that leads to the same container port.
-	isRoute bool
+	// host is set for a route at another address that leads to the same container port.
+	host string
 	// hasUnknownTarget means that a route names no container port, so that it is assumed to lead to the locked one.
 	hasUnknownTarget bool
 }
@@ -173,8 +173,12 @@ func (w bypass) isWithin(e cluster.LockException) bool {
 		return w.route.IsWithin(e.Bypass)
 	}
 
+	if e.IsPartial && !w.IsPartial {
+		return false
+	}
+
 	allowed, isPort := reach.ParsePortRange(e.Bypass)
-	return e.Bypass == w.Bypass || (isPort && w.published.First != 0 && allowed.Covers(w.published))
+	return e.Bypass == w.Bypass || e.Bypass == w.host || (isPort && w.published.First != 0 && allowed.Covers(w.published))
 }
 
 func hasException(lock cluster.Lock, w bypass) bool {
@@ -214,7 +218,7 @@ func (v *view) listBypasses(lock cluster.Lock, live []lockWithHolder) (bypasses 
 }
 
 // listIndirectBypasses returns the other addresses at which everybody reaches the container's port that lies behind a
-// lock.
+// lock. Beside a bind address, every port counts that would be refused under the locked number.
 func (v *view) listIndirectBypasses(lock cluster.Lock, live []lockWithHolder) (bypasses []bypass) {
 	targets := listTargets(lock.Ports, lock.Target)
 	for _, name := range lock.Services {
@@ -227,10 +231,14 @@ func (v *view) listIndirectBypasses(lock cluster.Lock, live []lockWithHolder) (b
 			bypasses = append(bypasses, newNamedBypass(name+":host", name, true))
 		}
 		for _, p := range v.portsOf(name) {
-			if !p.isAt(lock) && mayOverlap(p.targets(), targets) &&
-				findReach(v.records, spec.Labels, &p.options).IsEverybody() {
+			if p.isAt(lock) || !mayOverlap(p.targets(), targets) {
+				continue
+			}
+
+			isOpen := findReach(v.records, spec.Labels, &p.options).IsEverybody()
+			if isOpen || (lock.Class == cluster.LockAddress && !p.satisfies(lock)) {
 				w := p.newBypass(true)
-				w.hasUnknownTarget = lock.Target == 0
+				w.IsPartial, w.hasUnknownTarget = !isOpen, lock.Target == 0
 				bypasses = append(bypasses, w)
 			}
 		}
@@ -239,12 +247,29 @@ func (v *view) listIndirectBypasses(lock cluster.Lock, live []lockWithHolder) (b
 			for _, host := range v.index.ListHosts(e) {
 				leadsThere := mayOverlap(listTargets(reach.PortRange{}, e.Target()), targets)
 				if leadsThere && v.listOpenSchemes(e, host) != nil && !v.isClosedToo(host, name, lock, live) {
-					w := newNamedBypass(routes.FormatAddress(host, ""), e.Service, true)
-					w.isRoute, w.hasUnknownTarget = true, lock.Rule == "" && e.Target() == 0
-					bypasses = append(bypasses, w)
+					bypasses = append(bypasses, v.listBypassesOfRoute(e, host, lock)...)
 				}
 			}
 		}
+	}
+	return bypasses
+}
+
+// listBypassesOfRoute returns a bypass for each address of an open route on a host beside a lock's own. Whoever accepts
+// one for /webhook has accepted that rule, and not the rest of its host.
+func (v *view) listBypassesOfRoute(e *routes.Entry, host string, lock cluster.Lock) (bypasses []bypass) {
+	w := newNamedBypass(routes.FormatAddress(host, ""), e.Service, true)
+	w.host, w.hasUnknownTarget = w.address, lock.Rule == "" && e.Target() == 0
+	if !v.index.CoversHost(host, e.Route.Rule) {
+		w.Bypass, w.IsPartial = w.host+" "+e.Route.Rule, true
+	}
+
+	addresses := v.index.ListAddresses(host, e.Route.Rule)
+	if len(addresses) == 0 { // the rule's hosts are not known
+		return []bypass{w}
+	}
+	for _, w.address = range addresses {
+		bypasses = append(bypasses, w)
 	}
 	return bypasses
 }

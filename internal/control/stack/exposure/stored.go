@@ -122,7 +122,8 @@ func (v *view) updateExceptions(lock *knownLock, live []lockWithHolder) {
 		isOwnersChange := lock.isLive && lock.Rule != "" && !e.IsBeside && slices.Contains(v.services, lock.Owner)
 		isInView := v.find(e.Service) != nil && (lock.Rule == "" || v.hasEdge) &&
 			(slices.Contains(v.services, e.Service) || isOwnersChange)
-		return isInView && !slices.ContainsFunc(bypasses, func(w bypass) bool { return w.isWithin(e) })
+		needsIt := func(w bypass) bool { return w.isWithin(e) && w.IsPartial == e.IsPartial }
+		return isInView && !slices.ContainsFunc(bypasses, needsIt)
 	})
 
 	for _, w := range bypasses {
