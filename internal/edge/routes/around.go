@@ -27,6 +27,21 @@ func BuildOnHosts(snap *store.Snapshot, hosts []string) Table {
 	return newResolver(snap).build(sources)
 }
 
+// ListMiddlewareChecks returns the checks of each middleware that a spec defines, whether its own routers use it or not.
+func ListMiddlewareChecks(spec swarm.ServiceSpec) map[string][]Check {
+	r, checks := newResolver(noRecords()), map[string][]Check{}
+	r.unstored = readSources(r.snap, slices.Values([]*cluster.Service{{Service: swarm.Service{Spec: spec}}}))
+	for _, src := range r.unstored {
+		for name := range src.defs.Middlewares {
+			var e Entry
+			r.copiedBytes = 0
+			_ = r.addMiddlewares(&e, src, []string{name}) // a member that is defined elsewhere is a check too
+			checks[name] = e.Checks
+		}
+	}
+	return checks
+}
+
 // FromSpecs returns the routes of specs that need not be stored, one for each router. A name that they do not define is
 // looked up in snap, which may be nil. The routes are not meant to serve; see [Index.TrustsLabels].
 func FromSpecs(snap *store.Snapshot, specs ...swarm.ServiceSpec) (table Table) {

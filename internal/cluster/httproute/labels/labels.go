@@ -112,6 +112,17 @@ func wantTraefik(labels map[string]string) bool {
 	return found
 }
 
+// MiddlewareOf returns the name of the middleware that a label defines, as in [Definitions], or "".
+func MiddlewareOf(key string) string {
+	rest, isDefinition := strings.CutPrefix(strings.ToLower(key), httpPrefix+"middlewares.")
+	if !isDefinition {
+		return ""
+	}
+
+	name, _, _ := strings.Cut(rest, ".")
+	return name
+}
+
 func isFalse(value string) bool {
 	on, err := parseBool(value)
 	return err == nil && !on

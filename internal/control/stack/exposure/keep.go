@@ -15,13 +15,18 @@ import (
 // KeepRestrictions changes back, the spec to which a service returns, so that it opens nothing that the current spec
 // has closed. It returns the names of the restrictions that it has carried over.
 func KeepRestrictions(back, current *swarm.ServiceSpec) (kept []string) {
-	return KeepParts(back, current, CompareSpecs(current, back))
+	kept = KeepParts(back, current, CompareSpecs(current, back))
+	return append(kept, keepMiddlewares(back, current)...)
 }
 
 // FindWidened returns the parts of a service's exposure that admit more in an earlier spec than in the current one, or
 // 0. A rollback to the earlier spec must leave those parts as they are.
 func FindWidened(current, earlier *swarm.ServiceSpec) cluster.ExposurePart {
-	return joinParts(CompareSpecs(current, earlier))
+	parts := joinParts(CompareSpecs(current, earlier))
+	if len(listWiderMiddlewares(current, earlier)) > 0 {
+		parts |= cluster.PartRoutes
+	}
+	return parts
 }
 
 func joinParts(widenings []Widening) (parts cluster.ExposurePart) {

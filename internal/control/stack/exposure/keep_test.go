@@ -33,7 +33,13 @@ func TestAutomaticRollbackOpensNothing(t *testing.T) {
 		loopback = " shoal.publish.address.81=127.0.0.1"
 		site     = "traefik.http.routers.r.rule=Host(`a.test`) traefik.http.services.s.loadbalancer.server.port="
 		uses     = " traefik.http.routers.r.middlewares="
-		allows   = uses + "m traefik.http.middlewares.m.ipallowlist.sourcerange="
+		defines  = " traefik.http.middlewares.m.ipallowlist.sourcerange="
+		allows   = uses + "m" + defines
+		chain    = " traefik.http.middlewares.c.chain.middlewares="
+		zip      = " traefik.http.middlewares.z.compress=true"
+		ann      = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
+		bob      = ",bob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
+		staff    = " traefik.http.middlewares.Staff.basicauth.users="
 	)
 
 	for _, c := range []struct{ name, back, current, want string }{
@@ -52,9 +58,20 @@ func TestAutomaticRollbackOpensNothing(t *testing.T) {
 		{"its changed value", site + "80" + allows + "::1", site + "80" + allows + "::2", site + "80" + allows + "::2"},
 		{"its removal", site + "80" + allows + "::1", site + "80", site + "80" + allows + "::1"},
 		{"a login from elsewhere", "shoal.http=a.test", site + "80" + uses + "sso", site + "80" + uses + "sso"},
+		{"a narrower list for other services", defines + "::1,::2" + zip, defines + "::1", defines + "::1" + zip},
+		{"a wider one", defines + "::1", defines + "::1,::2", defines + "::1"},
+		{"a new one", zip, zip + defines + "::1", zip + defines + "::1"},
+		{"their removed user", site + "80" + staff + ann + bob, site + "81" + staff + ann, site + "80" + staff + ann},
+		{"their longer chain", chain + "m" + defines + "::1", chain + "m,z,staff" + defines + "::1" + zip + staff + ann,
+			chain + "m,z,staff" + defines + "::1" + zip + staff + ann},
+		{"a new route with its own list", "", site + "80" + allows + "::1", ""},
 		{"compression", site + "80", site + "80" + uses + "m traefik.http.middlewares.m.compress=true", site + "80"},
 	} {
 		got, want := specOfWords(c.back), specOfWords(c.want)
+		if isWider := FindWidened(specOfWords(c.current), got) != 0; isWider != (c.want != c.back) {
+			t.Errorf("%s: got wider = %t, want the opposite", c.name, isWider)
+		}
+
 		kept := KeepRestrictions(got, specOfWords(c.current))
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %v %v, want %s", c.name, got.EndpointSpec.Ports, got.Labels, c.want)

@@ -130,12 +130,10 @@ func compareEgress(old, spec *swarm.ServiceSpec) []Widening {
 // CompareSpecs returns where an earlier spec of a service admits more than its current one. Unlike a lock, it also
 // compares an address with the one that has replaced it.
 func CompareSpecs(current, earlier *swarm.ServiceSpec) []Widening {
-	// A route that is only turned off still has its login.
-	turnedOn, back := *current, *earlier
-	turnedOn.Labels, turnedOn.Name, back.Name = maps.Clone(current.Labels), earlier.Name, earlier.Name
-	cluster.Exposure{}.ApplyTo(&turnedOn, cluster.PartRouteSwitches)
+	turnedOn := turnRoutesOn(current)
+	turnedOn.Name = earlier.Name
 
-	now, then := newViewOfSpecs(nil, turnedOn), newViewOfSpecs(nil, back)
+	now, then := newViewOfSpecs(nil, turnedOn), newViewOfSpecs(nil, *earlier)
 	return slices.Concat(findWidenings(now, then), findReplacedHosts(now, then), findReplacedPorts(now, then))
 }
 
