@@ -25,8 +25,15 @@ type Locks struct {
 
 	// Items has the oldest lock first.
 	Items []Lock `json:",omitempty"`
-	// Unlocked lists what the stack's next change may open. An entry goes when it is used.
-	Unlocked []Unlock `json:",omitempty"`
+	// Unlocked lists what the stack's next change may open.
+	Unlocked []PendingUnlock `json:",omitempty"`
+}
+
+// PendingUnlock is an [Unlock] that waits for its change.
+type PendingUnlock struct {
+	Unlock
+	// Accounts has the version of each account that gave its author a role. It is void once one of them has changed.
+	Accounts map[string]uint64 `json:",omitempty"`
 }
 
 // Unlock is a person's word that an address may open.

@@ -298,9 +298,15 @@ func (c *Control) Unlock(ctx context.Context, r shoalapi.UnlockRequest) (out *sh
 	}
 
 	out = &shoalapi.Unlocked{}
-	err = m.Update(ctx, func(tx *store.Tx) (err error) {
+	err = m.Update(ctx, func(tx *store.Tx) error {
 		if !tx.UpgradeIsFinished() {
 			return refusal("locks cannot be opened during an upgrade: first run 'shoal swarm finish-upgrade'")
+		}
+
+		who, isPerson := roles.PersonFrom(ctx)
+		author, err := AuthorOf(tx.Snapshot, who, r.Stack)
+		if err != nil {
+			return err
 		}
 
 		var writes []store.Change
@@ -308,13 +314,13 @@ func (c *Control) Unlock(ctx context.Context, r shoalapi.UnlockRequest) (out *sh
 		if r.Undo {
 			writes, err = exposure.UndoUnlock(tx.Before(), holder, unlocked)
 		} else {
-			writes, *out, err = exposure.Unlock(tx.Before(), holder, unlocked)
+			writes, *out, err = exposure.Unlock(tx.Before(), holder, unlocked, author.Accounts...)
 		}
 		for _, write := range writes {
 			tx.Write(write)
 		}
 
-		if who, ok := roles.PersonFrom(ctx); ok {
+		if isPerson {
 			action := map[bool]string{false: "unlock", true: "lock"}[r.Undo]
 			for _, u := range unlocked {
 				audit.Write(tx, who, cluster.Audit{

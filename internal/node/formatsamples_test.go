@@ -162,7 +162,7 @@ func sampleLocks() *cluster.Locks {
 	return &cluster.Locks{
 		ID:       "shop",
 		Items:    []cluster.Lock{route, port},
-		Unlocked: []cluster.Unlock{{Address: "5432/tcp", IsByAdmin: true}},
+		Unlocked: []cluster.PendingUnlock{{Unlock: cluster.Unlock{Address: "5432/tcp", IsByAdmin: true}}},
 	}
 }
 

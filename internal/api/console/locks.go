@@ -22,7 +22,7 @@ func unlockAddress(ctx context.Context, c *call) (string, error) {
 	request := shoalapi.UnlockRequest{Stack: c.target.stack, Addresses: []string{c.input.Address}}
 	err := c.api.do(ctx, http.MethodPost, shoalapi.PathUnlock, request, &result)
 	if len(result.Waiting) > 0 {
-		return c.input.Address + " may open with the next change that needs it", err
+		return c.input.Address + " may open with the next change", err
 	}
 	return c.input.Address + " is no longer locked", err
 }

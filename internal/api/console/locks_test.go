@@ -51,7 +51,7 @@ func TestLocks(t *testing.T) {
 	act("operator:shop", "unlock", "shop", "5432/tcp", http.StatusForbidden)
 	act("operator", "unlock", "", "shop.test", http.StatusForbidden)
 	wantText(t, act("operator:shop", "unlock", "shop", "shop.test", http.StatusOK),
-		"shop.test may open with the next change that needs it")
+		"shop.test may open with the next change")
 	act("admin", "unlock", "", "5432/tcp", http.StatusOK)
 	want("operator:shop", "shop", "[5432/tcp unlocked (admin) 5432/tcp live (admin) shop.test unlocked shop.test live]")
 

@@ -20,7 +20,6 @@ import (
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
 	"shoal.dev/shoal/internal/control/stack/destructive"
-	"shoal.dev/shoal/internal/control/stack/executor"
 	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/operation"
 	"shoal.dev/shoal/internal/control/transition"
@@ -215,7 +214,7 @@ func describeForOperation(ctx context.Context, snap *store.Snapshot, name string
 // beginOperation stores an operation in the place of those that it contradicts, and makes the steps that are due.
 func (d draft) beginOperation(ctx context.Context, op *cluster.Operation, r shoalapi.OperationRequest) (err error) {
 	who, _ := roles.PersonFrom(ctx)
-	op.Author, err = executor.AuthorOf(d.State(), who, op.Stack)
+	op.Author, err = control.AuthorOf(d.State(), who, op.Stack)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ import (
 // with a change for each, in the order in which they were accepted.
 func (d draft) rehearse(ctx context.Context, sub *submission) (*cluster.Rollout, error) {
 	who, hasPerson := roles.PersonFrom(ctx)
-	author, err := executor.AuthorOf(d.State(), who, sub.stack)
+	author, err := control.AuthorOf(d.State(), who, sub.stack)
 	if err != nil {
 		return nil, err
 	}

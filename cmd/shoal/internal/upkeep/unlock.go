@@ -26,6 +26,10 @@ If the check is gone already, the address opens at once. Otherwise the stack's
 next change may open it, whichever client makes that change. 'shoal deploy' and
 'shoal stack rollback' take --unlock instead.
 
+An unused unlock ends with the stack's next deploy, with the next change to the
+routes or ports of the service that has the check, and when your account or
+token is changed or removed.
+
 An operator can unlock the addresses of his own stack, except bind addresses.`,
 		Example: `  shoal unlock --stack shop shop.example.org/admin
   shoal unlock --stack shop 5432`,
@@ -45,7 +49,7 @@ An operator can unlock the addresses of his own stack, except bind addresses.`,
 				}
 			}
 			say(result.Opened, " is no longer locked.")
-			say(result.Waiting, " may open with the next change that needs it. To take that back, add --undo.")
+			say(result.Waiting, " may open with the next change. To take that back, add --undo.")
 			if request.Undo {
 				say(args, " is no longer unlocked.")
 			}

@@ -115,17 +115,28 @@ func Judge(c Change) Verdict {
 	})
 	j.findNewlyOpen()
 
-	// A new check cancels a pending unlock of its address. Otherwise an old `shoal unlock` would let the next deploy
-	// remove the new check unnoticed.
+	j.had.locks = append(j.had.locks, j.added...)
+	j.Writes = j.had.editRecords(c.Before, c.Holder, j.listEndedUnlocks()).listWrites()
+	return j.Verdict
+}
+
+// listEndedUnlocks returns the addresses whose pending unlocks have had their change, whether it has used them or not.
+// Otherwise a forgotten `shoal unlock` would let an older file remove a check unnoticed.
+func (j *judgement) listEndedUnlocks() []string {
 	ended := slices.Clone(j.Used)
+	if j.IsFromFiles {
+		for _, u := range findRecord(j.Before, j.Holder).Unlocked {
+			ended = append(ended, u.Address)
+		}
+	}
+
+	// Docker's client deploys one service at a time, so there only a change that writes the check counts.
 	for _, lock := range j.liveAfter {
-		if known := j.had.byKey[lock.key()]; known == nil || !known.isLive {
+		if known := j.had.byKey[lock.key()]; known == nil || !known.isLive || j.changes(lock.Owner) {
 			ended = append(ended, j.after.listAddresses(lock.Lock)...)
 		}
 	}
-	j.had.locks = append(j.had.locks, j.added...)
-	j.Writes = j.had.editRecords(c.Before, c.Holder, ended).listWrites()
-	return j.Verdict
+	return ended
 }
 
 func newJudgement(c Change, s scope) *judgement {

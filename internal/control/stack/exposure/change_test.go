@@ -546,7 +546,6 @@ func TestAnUnlockOpensOnlyWhatItIsUsedFor(t *testing.T) {
 	m.write(m.store, writes...)
 
 	for _, step := range [][2]string{
-		{closed + "; other", ""},
 		{withException, "unlocked a.test"},
 		{"web" + host + exception + "Method(`OPTIONS`)", "refused a.test"},
 		{closed, ""},
@@ -554,6 +553,48 @@ func TestAnUnlockOpensOnlyWhatItIsUsedFor(t *testing.T) {
 	} {
 		if got := m.deploy(step[0]); got != step[1] {
 			t.Errorf("%s: got %q, want %q", step[0], got, step[1])
+		}
+	}
+}
+
+func TestAnUnusedUnlockEnds(t *testing.T) {
+	const closed = "web" + site + signIn
+	account := func(m mockSwarm) *cluster.Account {
+		a, _ := store.Get[*cluster.Account](m.store.Snapshot(), "op")
+		return cluster.ShallowCopy(a)
+	}
+	judge := func(m mockSwarm, c Change) {
+		c.Before, c.After, c.Holder = m.store.Snapshot(), m.store.Snapshot(), "s"
+		m.write(m.store, Judge(c).Writes...)
+	}
+
+	for _, c := range []struct {
+		name  string
+		event func(mockSwarm)
+		want  string
+	}{
+		{"another service's update", func(m mockSwarm) { judge(m, Change{Services: []string{"db"}}) }, "unlocked a.test"},
+		{"its own service's", func(m mockSwarm) { m.deploy(closed) }, "refused a.test"},
+		{"a deploy", func(m mockSwarm) { judge(m, Change{IsFromFiles: true}) }, "refused a.test"},
+		{"its author's removal", func(m mockSwarm) { m.write(m.store, store.Delete(account(m))) }, "refused a.test"},
+		{"its author's other role", func(m mockSwarm) {
+			a := account(m)
+			a.Grants = []cluster.Grant{"viewer"}
+			m.write(m.store, store.PutSpec(a))
+		}, "refused a.test"},
+	} {
+		m := newMockSwarm(t)
+		m.deploy(closed)
+		m.write(m.store, store.Create(&cluster.Account{ID: "op", Grants: []cluster.Grant{"operator:s"}}))
+		writes, _, err := Unlock(m.store.Snapshot(), "s", []cluster.Unlock{{Address: "a.test"}}, "op")
+		if err != nil {
+			t.Fatal(err)
+		}
+		m.write(m.store, writes...)
+
+		c.event(m)
+		if got := m.deploy("web" + site); got != c.want {
+			t.Errorf("after %s: got %q, want %q", c.name, got, c.want)
 		}
 	}
 }

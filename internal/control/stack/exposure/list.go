@@ -225,7 +225,7 @@ func ListLocks(snap *store.Snapshot) (all []shoalapi.Lock) {
 	}
 
 	for record := range store.List[*cluster.Locks](snap) {
-		for _, u := range record.Unlocked {
+		for _, u := range listPending(snap, record) {
 			all = append(all, shoalapi.Lock{Address: u.Address, Stack: cluster.StackOfLockHolder(record.ID),
 				State: shoalapi.LockUnlocked})
 		}

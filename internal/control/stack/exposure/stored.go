@@ -176,7 +176,7 @@ func (set *lockSet) editRecords(snap *store.Snapshot, holder string, used []stri
 	}
 
 	for _, id := range []string{holder, cluster.AnyLockHolder} {
-		isUsed := func(u cluster.Unlock) bool { return slices.Contains(used, u.Address) }
+		isUsed := func(u cluster.PendingUnlock) bool { return slices.Contains(used, u.Address) }
 		if slices.ContainsFunc(findRecord(snap, id).Unlocked, isUsed) {
 			records.edit(id).Unlocked = slices.DeleteFunc(records.edit(id).Unlocked, isUsed)
 		}

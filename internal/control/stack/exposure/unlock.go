@@ -2,6 +2,7 @@ package exposure
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/containerd/errdefs"
@@ -15,16 +16,40 @@ import (
 const maxUnlocked = 100
 
 // ListUnlocked returns what people have unlocked in advance for a stack or a service.
-func ListUnlocked(snap *store.Snapshot, holder string) []cluster.Unlock {
-	return slices.Concat(findRecord(snap, holder).Unlocked, findRecord(snap, cluster.AnyLockHolder).Unlocked)
+func ListUnlocked(snap *store.Snapshot, holder string) (unlocked []cluster.Unlock) {
+	for _, id := range []string{holder, cluster.AnyLockHolder} {
+		for _, u := range listPending(snap, findRecord(snap, id)) {
+			unlocked = append(unlocked, u.Unlock)
+		}
+	}
+	return unlocked
+}
+
+// listPending returns the unlocks of a record, without those whose author may have lost the role for them.
+func listPending(snap *store.Snapshot, record *cluster.Locks) []cluster.PendingUnlock {
+	return slices.DeleteFunc(slices.Clone(record.Unlocked), func(u cluster.PendingUnlock) bool {
+		return !maps.Equal(u.Accounts, readVersions(snap, slices.Collect(maps.Keys(u.Accounts))))
+	})
+}
+
+// readVersions returns the versions of those of the named accounts that exist.
+func readVersions(snap *store.Snapshot, accounts []string) map[string]uint64 {
+	versions := map[string]uint64{}
+	for _, name := range accounts {
+		if a, exists := store.Get[*cluster.Account](snap, name); exists {
+			versions[name] = a.Version.Index
+		}
+	}
+	return versions
 }
 
 // Unlock returns the writes that open the addresses whose checks are gone, and let the holder's next change open the
-// others.
+// others. accounts names those that give the caller a role.
 func Unlock(
 	snap *store.Snapshot,
 	holder string,
 	unlocked []cluster.Unlock,
+	accounts ...string,
 ) (_ []store.Change, out shoalapi.Unlocked, _ error) {
 	for _, lock := range ListLocks(snap) {
 		isByOperator := slices.Contains(unlocked, cluster.Unlock{Address: lock.Address})
@@ -45,6 +70,7 @@ func Unlock(
 
 	records := j.had.editRecords(snap, holder, j.Used)
 	own := records.edit(holder)
+	own.Unlocked = listPending(snap, own)
 	for _, u := range unlocked {
 		if slices.Contains(j.Used, u.Address) {
 			out.Opened = append(out.Opened, u.Address)
@@ -52,9 +78,8 @@ func Unlock(
 		}
 
 		out.Waiting = append(out.Waiting, u.Address)
-		if !slices.Contains(own.Unlocked, u) {
-			own.Unlocked = append(own.Unlocked, u)
-		}
+		own.Unlocked = slices.DeleteFunc(own.Unlocked, func(old cluster.PendingUnlock) bool { return old.Unlock == u })
+		own.Unlocked = append(own.Unlocked, cluster.PendingUnlock{Unlock: u, Accounts: readVersions(snap, accounts)})
 	}
 
 	if len(own.Unlocked) > maxUnlocked {
@@ -69,7 +94,7 @@ func UndoUnlock(snap *store.Snapshot, holder string, unlocked []cluster.Unlock) 
 	records := new(lockSet).editRecords(snap, holder, nil)
 	own := records.edit(holder)
 	for _, u := range unlocked {
-		isIt := func(other cluster.Unlock) bool { return other.Address == u.Address }
+		isIt := func(other cluster.PendingUnlock) bool { return other.Address == u.Address }
 		if !slices.ContainsFunc(own.Unlocked, isIt) {
 			return nil, errdefs.ErrNotFound.WithMessage(u.Address + " does not wait to be opened: see 'shoal ports'")
 		}
