@@ -86,7 +86,7 @@ func TestWhatWasClosedBecomesLocks(t *testing.T) {
 
 	// The same file must deploy again.
 	record, _ := store.Get[*cluster.Locks](snap, "wiki")
-	if got := fmt.Sprint(record.Items[0].Exceptions); got != "[{81/tcp wiki_web true}]" {
+	if got := fmt.Sprint(record.Items[0].Exceptions); got != "[{81/tcp wiki_web true false}]" {
 		t.Errorf("got the exceptions %s, want the port beside the route", got)
 	}
 }

@@ -27,7 +27,7 @@ func BuildOnHosts(snap *store.Snapshot, hosts []string) Table {
 	return newResolver(snap).build(sources)
 }
 
-// ListMiddlewareChecks returns the checks of each middleware that a spec defines, whether its own routers use it or not.
+// ListMiddlewareChecks returns the checks of each middleware that a spec defines, even if its routers do not use it.
 func ListMiddlewareChecks(spec swarm.ServiceSpec) map[string][]Check {
 	r, checks := newResolver(noRecords()), map[string][]Check{}
 	r.unstored = readSources(r.snap, slices.Values([]*cluster.Service{{Service: swarm.Service{Spec: spec}}}))

@@ -573,7 +573,8 @@ func TestAnUnusedUnlockEnds(t *testing.T) {
 		event func(mockSwarm)
 		want  string
 	}{
-		{"another service's update", func(m mockSwarm) { judge(m, Change{Services: []string{"db"}}) }, "unlocked a.test"},
+		{"another service's update", func(m mockSwarm) { judge(m, Change{Services: []string{"db"}}) },
+			"unlocked a.test"},
 		{"its own service's", func(m mockSwarm) { m.deploy(closed) }, "refused a.test"},
 		{"a deploy", func(m mockSwarm) { judge(m, Change{IsFromFiles: true}) }, "refused a.test"},
 		{"its author's removal", func(m mockSwarm) { m.write(m.store, store.Delete(account(m))) }, "refused a.test"},

@@ -178,7 +178,8 @@ func (w bypass) isWithin(e cluster.LockException) bool {
 	}
 
 	allowed, isPort := reach.ParsePortRange(e.Bypass)
-	return e.Bypass == w.Bypass || e.Bypass == w.host || (isPort && w.published.First != 0 && allowed.Covers(w.published))
+	return e.Bypass == w.Bypass || e.Bypass == w.host ||
+		(isPort && w.published.First != 0 && allowed.Covers(w.published))
 }
 
 func hasException(lock cluster.Lock, w bypass) bool {
