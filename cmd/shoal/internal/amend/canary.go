@@ -35,6 +35,10 @@ func (c *Cli) awaitChanges(
 	}
 
 	for _, id := range api.changed {
+		if slices.Contains(api.withoutRun, id) {
+			continue
+		}
+
 		goesOn, err := true, error(nil)
 		hasCanaries := slices.Contains(api.withCanaries, id)
 		if hasCanaries {

@@ -16,6 +16,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/streams"
 	"github.com/docker/cli/opts"
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -96,6 +97,7 @@ type serviceClient struct {
 	earlier   EarlierTasks
 
 	withCanaries []string // of changed
+	withoutRun   []string // of changed; see skipWait
 	ownsWait     bool     // see takeOverWait
 }
 
@@ -107,6 +109,9 @@ func (c *serviceClient) ServiceCreate(
 	created, err := c.APIClient.ServiceCreate(ctx, o)
 	if err == nil {
 		c.changed = append(c.changed, created.ID)
+	}
+	if err == nil && cluster.Scheduled(&o.Spec) {
+		c.skipWait(created.ID)
 	}
 	return created, err
 }
@@ -120,15 +125,43 @@ func (c *serviceClient) ServiceUpdate(
 		c.earlier.Add(ctx, c.APIClient, make(client.Filters).Add("service", id))
 	}
 
+	before := c.fetchJobStatus(ctx, id, &o.Spec)
 	updated, err := c.APIClient.ServiceUpdate(ctx, id, o)
 	if err == nil {
 		c.changed = append(c.changed, id)
+	}
+	if err == nil && before != nil {
+		if after := c.fetchJobStatus(ctx, id, &o.Spec); after != nil && after.JobIteration == before.JobIteration {
+			c.skipWait(id)
+		}
 	}
 	if err == nil && cluster.WantsCanaries(&o.Spec) && o.Rollback != "previous" {
 		c.withCanaries = append(c.withCanaries, id)
 		c.takeOverWait()
 	}
 	return updated, err
+}
+
+// fetchJobStatus returns the status of a job. It returns nil for another service, or if the daemon does not answer.
+func (c *serviceClient) fetchJobStatus(ctx context.Context, id string, spec *swarm.ServiceSpec) *swarm.JobStatus {
+	if !cluster.IsJob(spec) {
+		return nil
+	}
+
+	found, err := c.APIClient.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+	if err != nil {
+		return nil
+	}
+	return found.Service.JobStatus
+}
+
+// skipWait makes --detach the default for a job whose change has started no run, because it has a schedule. docker/cli
+// would wait for a run that does not come.
+func (c *serviceClient) skipWait(id string) {
+	if !c.flags.Changed("detach") {
+		c.withoutRun = append(c.withoutRun, id)
+		c.takeOverWait()
+	}
 }
 
 // checkRemovals makes --secret-rm and --config-rm accept IDs and reject what the service does not use. docker/cli

@@ -2,10 +2,7 @@ package service
 
 import (
 	"fmt"
-	"strings"
 
-	"github.com/docker/cli/cli/command"
-	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -85,7 +82,7 @@ const (
 )
 
 // addLabelFlags adds [labelFlags] to `service create` or `service update`.
-func addLabelFlags(cli command.Cli, c *cobra.Command) {
+func addLabelFlags(c *cobra.Command) {
 	create := c.Name() == "create"
 	for _, l := range labelFlags {
 		usage := l.usage
@@ -104,9 +101,6 @@ func addLabelFlags(cli command.Cli, c *cobra.Command) {
 	run := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := writeLabels(cmd, create); err != nil {
-			return err
-		}
-		if err := detachIfScheduled(cli, cmd, args, create); err != nil {
 			return err
 		}
 
@@ -159,35 +153,6 @@ func writeLabels(cmd *cobra.Command, create bool) error {
 		if err := cmd.Flags().Set(name, arg); err != nil {
 			return err
 		}
-	}
-
-	return nil
-}
-
-// detachIfScheduled makes --detach the default for a scheduled job, unless --force runs it now. Otherwise the client
-// would block until the job's next run.
-func detachIfScheduled(cli command.Cli, cmd *cobra.Command, args []string, create bool) error {
-	flags := cmd.Flags()
-	if flags.Changed("detach") {
-		return nil
-	}
-
-	scheduled := flags.Changed("schedule")
-	if create && !scheduled {
-		for _, l := range strings.Split(flags.Lookup("label").Value.String(), " ") {
-			scheduled = scheduled || strings.HasPrefix(strings.Trim(l, "[]"), labelSchedule+"=")
-		}
-	}
-
-	if !create && !scheduled && !flags.Changed("force") && len(args) == 1 {
-		// If the lookup fails, the command itself reports the error.
-		if s, err := cli.Client().ServiceInspect(cmd.Context(), args[0], client.ServiceInspectOptions{}); err == nil {
-			_, scheduled = s.Service.Spec.Labels[labelSchedule]
-		}
-	}
-
-	if scheduled && !flags.Changed("force") {
-		return flags.Set("detach", "true")
 	}
 
 	return nil

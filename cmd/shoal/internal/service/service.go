@@ -15,7 +15,7 @@ func AddCommands(root *cobra.Command, cli command.Cli) {
 		if c.Name() == "service" {
 			for _, child := range c.Commands() {
 				if child.Name() == "create" || child.Name() == "update" {
-					addLabelFlags(cli, child)
+					addLabelFlags(child)
 				}
 			}
 
