@@ -16,8 +16,8 @@ import (
 //	SameTasks                   placement                  host ports, Access, egress     Is there anything to try?
 //	Task.MatchesService                                    host ports, Access, egress     Must the task be replaced?
 //
-// They compare specs as stored. For the spec of a request, control.SameSpec first fills in Docker's defaults, and
-// compares everything.
+// Except for SameContainer, they compare specs as stored. For the spec of a request, control.SameSpec first fills in
+// Docker's defaults, and compares everything.
 
 // SameTemplate reports whether the tasks of two specs have the same template. The settings of volumes do not count.
 func SameTemplate(a, b *swarm.ServiceSpec) bool {
@@ -35,7 +35,7 @@ func SameTemplateButForRestarts(a, b *swarm.ServiceSpec) bool {
 // the version of their ./ mounts' files. Under Compose, an edit of those keeps the container too.
 func SameContainer(a, b *swarm.TaskSpec) bool {
 	normalize := func(template *swarm.TaskSpec) swarm.TaskSpec {
-		normal := WithoutVolumeSettings(*template)
+		normal := WithShownDefaults(WithoutVolumeSettings(*template)) // a rollback stores a spec with those
 		normal.ForceUpdate %= restartStep
 		normal.Placement = nil
 		normal.ContainerSpec = withoutFileVersions(&normal)

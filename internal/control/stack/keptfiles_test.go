@@ -23,6 +23,26 @@ func TestADeployStartsAStoppedServerWithItsFiles(t *testing.T) {
 	})
 }
 
+func TestFilesOutlastTheRollbackOfAnEditInAMount(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		deploy := func(files int) {
+			r.submit(part("web", 1, seeding("s_files", files, false), func(s *swarm.ServiceSpec) {
+				s.TaskTemplate.ContainerSpec.Labels = map[string]string{cluster.LabelStack: "s"}
+			}))
+		}
+
+		r.uploadFiles()
+		deploy(1)
+		for i, change := range []func(){func() { deploy(2) }, r.rollBackStack, func() { deploy(2) }} {
+			before := r.task("s_web")
+			change()
+			if after := r.task("s_web"); after.Files.From != before.ID {
+				t.Errorf("change %d: got a task with the files of %q, want those of %s", i, after.Files.From, before.ID)
+			}
+		}
+	})
+}
+
 func TestFilesDoNotOutlastAChangeOfPrivilegesOrEgress(t *testing.T) {
 	for label, value := range map[string]string{
 		cluster.LabelPrivileged: "true",
