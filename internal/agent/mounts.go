@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"path"
 	"slices"
@@ -45,7 +46,7 @@ func listOwnedCopies(t *cluster.Task) (owned []string) {
 
 // listFolderUpdates returns what each lasting folder of a task needs before its container starts.
 func listFolderUpdates(t *cluster.Task) (updates []engine.FolderUpdate) {
-	stack := t.Labels[cluster.LabelStack]
+	stack, readiness := t.Labels[cluster.LabelStack], cmp.Or(t.Readiness, &cluster.Readiness{})
 	for _, m := range t.Spec.ContainerSpec.Mounts {
 		if m.Type != mount.TypeVolume || !cluster.IsFromFolder(stack, m) {
 			continue
@@ -58,7 +59,8 @@ func listFolderUpdates(t *cluster.Task) (updates []engine.FolderUpdate) {
 				IsBare:     cluster.IsBareFolder(stack, m.Source),
 				Deliveries: map[string]string{},
 				Mounts:     map[string]bool{},
-				IsDeploy:   t.Readiness != nil && t.Readiness.ReportsWrites, // only until its revision is live
+				IsDeploy:   readiness.ReportsWrites, // only until its revision is live
+				Outdated:   readiness.OutdatedFiles,
 			})
 		}
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"maps"
 	"net/url"
 	"path"
 	"slices"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
+
+	"shoal.dev/shoal/internal/lib/filelist"
 )
 
 // A ./ path that a container can write to, and each path in it, is a lasting folder: a part of a volume. The project's
@@ -186,6 +189,43 @@ func ListDeliveries(t *swarm.TaskSpec) (all []FolderDelivery) {
 		}
 	}
 	return all
+}
+
+// Covers reports whether a delivery is for the path of another, or for a folder above it.
+func (d FolderDelivery) Covers(other FolderDelivery) bool {
+	_, isWithin := filelist.Below(d.Subpath, other.Subpath)
+	return d.Volume == other.Volume && isWithin
+}
+
+// OutdatedFiles has, by service, the targets of the deliveries that a revision has overtaken without updating that
+// service. Its tasks leave those out, because they would put earlier files under the folder's other services.
+type OutdatedFiles map[string][]string
+
+// ListCurrent returns the deliveries of a spec that are not outdated.
+func (o OutdatedFiles) ListCurrent(spec *swarm.ServiceSpec) []FolderDelivery {
+	return slices.DeleteFunc(ListDeliveries(&spec.TaskTemplate), func(d FolderDelivery) bool {
+		return slices.Contains(o[spec.Name], d.Target)
+	})
+}
+
+// With returns o together with those of a spec's deliveries for which newer ones bring other files. It leaves o as it
+// is.
+func (o OutdatedFiles) With(spec *swarm.ServiceSpec, newer []FolderDelivery) OutdatedFiles {
+	var targets []string
+	for _, d := range o.ListCurrent(spec) {
+		covers := func(other FolderDelivery) bool { return other.Covers(d) }
+		if !slices.Contains(newer, d) && slices.ContainsFunc(newer, covers) {
+			targets = append(targets, d.Target)
+		}
+	}
+	if len(targets) == 0 {
+		return o
+	}
+
+	out := OutdatedFiles{}
+	maps.Copy(out, o)
+	out[spec.Name] = slices.Concat(o[spec.Name], targets)
+	return out
 }
 
 // FilledFrom returns a mount's [LabelFill], or "".

@@ -60,6 +60,9 @@ type Readiness struct {
 	// ReportsWrites asks for [Task.Writes] when the task ends, and ScansNow also while it runs.
 	ReportsWrites bool `json:",omitempty"`
 	ScansNow      bool `json:",omitempty"`
+
+	// OutdatedFiles is the entry of the task's service in [Outcome.OutdatedFiles].
+	OutdatedFiles []string `json:",omitempty"`
 }
 
 // RoutedPort is a container port to which the edge sends requests.

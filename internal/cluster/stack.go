@@ -291,6 +291,8 @@ type Outcome struct {
 	// names its services that such a revision has removed, and that have stayed away.
 	KeptCode map[string]string `json:",omitempty"`
 	Pruned   []string          `json:",omitempty"`
+	// OutdatedFiles names the services that follow the files of others in a lasting folder.
+	OutdatedFiles OutdatedFiles `json:",omitempty"`
 	// Restore is set if it also replaces the stack's data.
 	Restore RestoreOutcome `json:"Restore,omitzero"`
 	// Migrated names the services whose migrations had succeeded when it failed. No rollback undoes a migration.

@@ -14,6 +14,7 @@ import (
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/stack/datasafety"
 	"shoal.dev/shoal/internal/control/transition"
+	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/strlist"
 	"shoal.dev/shoal/internal/lib/text"
 	"shoal.dev/shoal/internal/volume/homes"
@@ -194,6 +195,10 @@ func (m *Manager) updateService(
 				return errdefs.ErrFailedPrecondition.WithMessage("service " + old.ID + " does not have a previous spec")
 			}
 
+			if err := checkFilesNotShared(tx.Snapshot, old); err != nil {
+				return err
+			}
+
 			s.Spec = *cluster.CloneSpec(old.PreviousSpec)
 		} else {
 			s.Spec = spec
@@ -301,6 +306,31 @@ func (m *Manager) updateService(
 		return cmp.Or(checkQuota(ctx, tx.Snapshot, s, old), claimPorts(ctx, tx, s, old), found.takenByDocker)
 	})
 	return append(warnings, slices.DeleteFunc(lost, strlist.Among(warnings))...), err
+}
+
+// checkFilesNotShared refuses the rollback of a single service that would change the files of a lasting folder under
+// another service. s must have a previous spec.
+func checkFilesNotShared(snap *store.Snapshot, s *cluster.Service) error {
+	stack := snap.StackOf(s)
+	if stack == nil {
+		return nil
+	}
+
+	outdated, present := stack.Latest().OutdatedFiles, cluster.ListDeliveries(&s.Spec.TaskTemplate)
+	changed := slices.DeleteFunc(outdated.ListCurrent(s.PreviousSpec), func(d cluster.FolderDelivery) bool {
+		return slices.Contains(present, d)
+	})
+
+	for _, other := range snap.StackServices(stack.ID) {
+		for _, theirs := range outdated.ListCurrent(&other.Spec) {
+			overlaps := func(d cluster.FolderDelivery) bool { return d.Covers(theirs) || theirs.Covers(d) }
+			if other.ID != s.ID && !slices.Contains(changed, theirs) && slices.ContainsFunc(changed, overlaps) {
+				return apierr.Refusal("%s cannot go back alone, because %s uses its files in the volume %s: "+
+					"run 'shoal stack rollback %s'", s.Spec.Name, other.Spec.Name, theirs.Volume, stack.ID)
+			}
+		}
+	}
+	return nil
 }
 
 // sameEndpoint reports whether two specs have the same ports and endpoint mode once defaults are filled in.

@@ -21,6 +21,8 @@ type FolderUpdate struct {
 	Folder
 	// Deliveries has, by subpath, the target at which the container mounts the image with the files for it.
 	Deliveries map[string]string
+	// Outdated has the targets of the deliveries that only a folder without any version gets.
+	Outdated []string
 	// Mounts says for each subpath that the container mounts whether it may write there.
 	Mounts map[string]bool
 	// IsDeploy makes a conflict an error. Otherwise it is a warning, and the container's version stays.

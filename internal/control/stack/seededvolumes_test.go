@@ -2,6 +2,7 @@ package stack_test
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -13,7 +14,10 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/datasafety"
+	"shoal.dev/shoal/internal/control/stack/readiness"
+	"shoal.dev/shoal/internal/lib/strlist"
 )
 
 func filesID(version int) string { return digest.FromString(fmt.Sprint(version)).String() }
@@ -126,8 +130,108 @@ func TestAServiceThatIsLeftWithAFailedRevisionsFilesIsNamed(t *testing.T) {
 			if strings.Contains(o.Reason, "s_worker was not updated") != (written != nil) {
 				r.Errorf("got the reason %q, want it to name the worker only if web stays", o.Reason)
 			}
+			if written != nil {
+				r.wantOutdated("s_worker")
+			} else {
+				r.wantOutdated()
+			}
 		})
 	}
+}
+
+// wantOutdated compares the services whose tasks are told to leave the folder's files as they are.
+func (r stackRig) wantOutdated(want ...string) {
+	r.Helper()
+	var got []string
+	snap := r.Store.Snapshot()
+	for _, s := range snap.StackServices("s") {
+		for task := range snap.TasksByService(s.ID) {
+			if sent := new(readiness.Cache).ForTask(snap, task); sent != nil && len(sent.OutdatedFiles) > 0 {
+				got = strlist.AddSorted(got, s.Spec.Name)
+			}
+		}
+	}
+	if !slices.Equal(got, want) {
+		r.Errorf("got outdated files in %v, want them in %v", got, want)
+	}
+}
+
+func TestAServiceOutsideADeployBringsNoEarlierFiles(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		deploy := func(parts ...shoalapi.SubmittedService) { r.submitAll(shoalapi.Submission{Services: parts}) }
+		sharing := func(name string, files int) shoalapi.SubmittedService {
+			return part(name, 1, seeding("s_files", files, false))
+		}
+		rollBackTo := func(number int) {
+			if _, err := r.stacks.RollBackStack(r.Context(), "s", shoalapi.Rollback{To: number}); err != nil {
+				r.Fatal(err)
+			}
+			r.pass()
+		}
+
+		r.uploadFiles()
+		deploy(sharing("web", 1), sharing("worker", 1), part("db", 1, seeding("s_other", 1, false)))
+		deploy(sharing("web", 1))
+		r.wantOutdated()
+
+		deploy(sharing("web", 2))
+		r.wantOutdated("s_worker")
+		deploy(part("db", 2, seeding("s_other", 1, false)))
+		r.wantOutdated("s_worker")
+
+		rollBackTo(1)
+		r.wantOutdated()
+		rollBackTo(2)
+		r.wantOutdated("s_worker")
+
+		deploy(sharing("web", 2), sharing("worker", 2))
+		r.wantOutdated()
+	})
+}
+
+func TestOneServiceDoesNotTakeASharedFolderBack(t *testing.T) {
+	for name, c := range map[string]struct {
+		volume      string // the worker's
+		files       int    // their version in the second release
+		wantRefusal bool
+	}{
+		"other files":    {"s_files", 2, true},
+		"the same files": {"s_files", 1, false},
+		"another volume": {"s_other", 2, false},
+	} {
+		withStallingTasks(t, name, func(r stackRig) {
+			r.uploadFiles()
+			r.submit(part("web", 1, seeding("s_files", 1, false)), part("worker", 1, seeding(c.volume, 1, false)))
+			r.submit(part("web", 2, seeding("s_files", c.files, false)),
+				part("worker", 2, seeding(c.volume, c.files, false)))
+
+			s, back := r.service("s_worker"), control.UpdateOptions{Rollback: "previous"}
+			_, err := r.control.UpdateService(r.Context(), s.ID, s.Version.Index, s.Spec, back)
+			if (err != nil) != c.wantRefusal || (err != nil && !strings.Contains(err.Error(), "s_web uses its files")) {
+				r.Errorf("got the error %v, want a refusal: %t", err, c.wantRefusal)
+			}
+		})
+	}
+}
+
+func TestAWorkingServerKeepsASharedFolderAfterAMigration(t *testing.T) {
+	withStallingTasks(t, "a worker fails", func(r stackRig) {
+		old, next := seeding("s_files", 1, false), seeding("s_files", 2, false)
+		r.uploadFiles()
+		r.submit(part("web", 1, old), part("worker", 1, old))
+		r.submit(part("web", 2, next, migrating, withCompatibleData(true)),
+			part("worker", 2, next, stalling, withCompatibleData(true)))
+		r.end("s_web.pre-start.1", 0)
+		r.reportAs("s_web", swarm.TaskStateRunning, func(t *cluster.Task) {
+			t.Sockets = &cluster.Sockets{Listening: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:80")}}
+		})
+		r.crashWith("s_worker", cluster.Writes{})
+
+		o := r.wantFailure(historyAfterFailure(true), "s_worker stays with s_web")
+		if image := cluster.ImageOf(&r.service("s_web").Spec); image != "v:2" || fmt.Sprint(o.Working) != "[s_web]" {
+			r.Errorf("got %+v, and web has the image %s; want web to stay because it works", o, image)
+		}
+	})
 }
 
 func TestAFailedMigrationsFilesLeaveTheSeededVolume(t *testing.T) {

@@ -462,6 +462,7 @@ func (d draft) begin(
 		return err
 	}
 
+	outdated := sub.findOutdatedFiles(d.State(), stack)
 	isNew, err := d.saveRevision(ctx, sub, stack, revision)
 	if err != nil {
 		return err
@@ -491,7 +492,7 @@ func (d draft) begin(
 	o := stack.Latest()
 	o.State, o.Reason, o.Service, o.WentBack = cluster.RevisionRolling, "", "", false
 	o.Migrated, o.KeptRestrictions, o.SetAside, o.OtherWriters = nil, nil, nil, nil
-	o.KeptCode, o.Pruned = sub.carried.code, sub.carried.pruned
+	o.KeptCode, o.Pruned, o.OutdatedFiles = sub.carried.code, sub.carried.pruned, outdated
 	r.FollowsUnsafeAttempt = !isNew && !o.WasLive && !o.LeftDataAlone
 	o.LeftFiles, o.HostFolders, o.HasOnlyAppended, o.LeftDataAlone = nil, nil, false, false
 	r.RouteChecks = readiness.PlanRouteChecks(d.State(), stack, r)

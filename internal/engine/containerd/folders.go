@@ -50,6 +50,7 @@ func (e *Engine) UpdateFolder(ctx context.Context, name string, u engine.FolderU
 		}
 
 		for _, subpath := range slices.Sorted(maps.Keys(u.Deliveries)) { // a folder comes before its content
+			options.IsOutdated = slices.Contains(u.Outdated, u.Deliveries[subpath])
 			kept, err := e.deliver(ctx, f, c, subpath, u.Deliveries[subpath], options)
 			if err != nil {
 				return err

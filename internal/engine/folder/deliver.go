@@ -28,6 +28,8 @@ type Source struct {
 type Options struct {
 	// IsDeploy means that the task's revision can still go back, so that it is better to fail than to leave a file out.
 	IsDeploy bool
+	// IsOutdated means that a later revision has brought other files. Only a folder without any version gets these.
+	IsOutdated bool
 	// User is the container's user, or zero for root.
 	User filelist.Owner
 }
@@ -42,7 +44,9 @@ func (f *Folder) Deliver(ctx context.Context, s Source, o Options) (left []strin
 		return nil, err
 	}
 
-	isCurrent := func(r summary) bool { return r.Current[s.Subpath] == s.Version }
+	isCurrent := func(r summary) bool {
+		return r.Current[s.Subpath] == s.Version || (o.IsOutdated && len(r.Current) > 0)
+	}
 	r, err := f.readRecord(ctx, isCurrent)
 	if err != nil || isCurrent(r.summary) {
 		return nil, err

@@ -137,6 +137,23 @@ func (x *fixture) want(want files) {
 	}
 }
 
+func TestOnlyAFolderWithoutAVersionGetsAnOutdatedOne(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	x.pack("1", files{"a": "1"}, nil)
+	deliverOutdated := func() {
+		mount := func(use func(dir, top string) error) error { return use(filepath.Join(x.scratch, "1"), "top") }
+		_, err := x.Deliver(t.Context(), Source{"1", ".", mount}, Options{IsOutdated: true})
+		check(t, err)
+	}
+
+	deliverOutdated()
+	x.want(files{"a": "1"})
+
+	check(t, x.deploy("2", files{"a": "2"}))
+	deliverOutdated()
+	x.want(files{"a": "2"})
+}
+
 func TestADeployStopsForAContainersWork(t *testing.T) {
 	for name, c := range map[string]struct {
 		work   files // "" deletes

@@ -140,8 +140,8 @@ func chooseServices(opts Options, stack *compose.Stack, before deployed.Stack) (
 	return chosen, nil
 }
 
-// addSharers adds the deployed services that bring files to one lasting folder with a chosen one. Their next task
-// would otherwise bring the earlier files back.
+// addSharers adds the deployed services that bring files to one lasting folder with a chosen one. Their
+// programs would otherwise get new files without a restart.
 func addSharers(chosen []string, binds []upload.Choice, before deployed.Stack) []string {
 	for i := 0; i < len(chosen); i++ {
 		for _, other := range binds {

@@ -14,6 +14,7 @@ import (
 
 // Each new task brings its own version of the project's files into a lasting folder, even if it only reads them. If the
 // services of one such folder had different versions, all would run the code of whichever task has started last.
+// The exception is a version in [cluster.OutdatedFiles].
 
 // FindContestedVolume returns a seeded volume into which the tasks of two templates bring different files, or "".
 func FindContestedVolume(a, b *swarm.TaskSpec) string {

@@ -378,7 +378,7 @@ func stop(d control.Draft, stack *cluster.Stack, view *rollout.View, t *rollout.
 		return !slices.Contains(stayedBefore, name)
 	}), undo.Working...)
 	o.KeptRestrictions, o.Migrated = undo.KeptRestrictions, view.ListMigrated()
-	o.SetAside = undo.SetAside
+	o.SetAside, o.OutdatedFiles = undo.SetAside, view.FindOutdatedFiles(t, o.Stayed)
 	o.ChangedFiles = undo.ChangedFiles[:min(len(undo.ChangedFiles), cluster.MaxChangedFiles)]
 
 	o.State, o.Service, o.WentBack = t.State, t.Service, t.GoesBack

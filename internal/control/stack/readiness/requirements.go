@@ -19,20 +19,37 @@ type Cache struct {
 	bySpec sync.Map // a *cluster.Readiness by *swarm.ServiceSpec
 }
 
-// ForTask returns what the task's node must know to judge whether it is ready, or nil if there is nothing.
+// ForTask returns what the task's node must know to start it and to judge whether it is ready, or nil if there is
+// nothing.
 func (c *Cache) ForTask(snap *store.Snapshot, t *cluster.Task) *cluster.Readiness {
-	isReplica := !t.IsSide() && t.JobIteration == nil
-	mayMigrate := t.IsHook() || (!t.IsSide() && t.JobIteration != nil)
-	if !isReplica && !mayMigrate {
-		return nil
-	}
-
 	svc, ok := store.Get[*cluster.Service](snap, t.ServiceID)
 	if !ok {
 		return nil
 	}
 
 	stack := snap.StackOf(svc)
+	r := c.findRequirements(snap, stack, svc, t)
+	if stack == nil {
+		return r
+	}
+
+	if outdated := stack.Latest().OutdatedFiles[svc.Spec.Name]; len(outdated) > 0 {
+		r = new(*cmp.Or(r, &cluster.Readiness{}))
+		r.OutdatedFiles = outdated
+	}
+	return r
+}
+
+// findRequirements returns what a task must show, or nil if there is nothing. stack may be nil.
+func (c *Cache) findRequirements(
+	snap *store.Snapshot, stack *cluster.Stack, svc *cluster.Service, t *cluster.Task,
+) *cluster.Readiness {
+	isReplica := !t.IsSide() && t.JobIteration == nil
+	mayMigrate := t.IsHook() || (!t.IsSide() && t.JobIteration != nil)
+	if !isReplica && !mayMigrate {
+		return nil
+	}
+
 	needsEvidence := datasafety.NeedsEvidence(stack, svc, t)
 	if mayMigrate {
 		if !needsEvidence {

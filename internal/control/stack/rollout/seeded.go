@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -65,6 +66,9 @@ func (v *View) bringFilesBack(t *Failure, plan *UndoPlan) {
 			restart := &cluster.ServiceChange{Name: c.Name, ID: s.ID, Spec: cluster.CloneSpec(&s.Spec)}
 			restart.Repeats = true
 			plan.Changes = append(plan.Changes, restart)
+		case len(v.FindOutdatedFiles(t, plan.Stayed)[c.Name]) > 0:
+			plan.Obstacles = append(plan.Obstacles,
+				fmt.Sprintf("%s was not updated, but the volume %s keeps the new files.", c.Name, volume))
 		default:
 			plan.Obstacles = append(plan.Obstacles, fmt.Sprintf("%s was not updated, but the volume %s has the new "+
 				"files. Its next task brings the earlier ones back, for all services.", c.Name, volume))
@@ -72,6 +76,31 @@ func (v *View) bringFilesBack(t *Failure, plan *UndoPlan) {
 	}
 
 	v.endRetries(t, plan)
+}
+
+// FindOutdatedFiles returns the [cluster.Outcome.OutdatedFiles] after a failure. A service that stays keeps its files,
+// also against a service that the rollout has not reached. All else is as before the revision.
+func (v *View) FindOutdatedFiles(t *Failure, stayed []string) cluster.OutdatedFiles {
+	outcomes, latest := v.stack.Outcomes, v.stack.Latest()
+	if !t.GoesBack || latest.WasLive || len(outcomes) < 2 {
+		return latest.OutdatedFiles
+	}
+
+	outdated := maps.Clone(outcomes[len(outcomes)-2].OutdatedFiles)
+	var newer []cluster.FolderDelivery
+	for _, name := range stayed {
+		if s := v.services[name]; s != nil {
+			delete(outdated, name)
+			newer = append(newer, cluster.ListDeliveries(&s.Spec.TaskTemplate)...)
+		}
+	}
+
+	for name, s := range v.services {
+		if c := v.changes[name]; c == nil || (c.Progress == cluster.ChangeWaits && c.Before == nil) {
+			outdated = outdated.With(&s.Spec, newer)
+		}
+	}
+	return outdated
 }
 
 // keepsTaskOnNewFiles reports whether a service would go back to a task that has kept running while a failed task or

@@ -66,7 +66,7 @@ func (v *View) listMayStay(t *Failure) (sound, reasons []*cluster.ServiceChange)
 
 	failed, hasMigrated := v.changes[t.Service], len(v.ListMigrated()) > 0 && !v.hasBrokenRunningRoute()
 	for _, c := range v.rollout.Changes {
-		if c == failed || !v.hasNotFailed(c) || hasOneCopyOfCode(c, failed) {
+		if c == failed || !v.hasNotFailed(c) {
 			continue
 		}
 
@@ -105,13 +105,6 @@ func (v *View) hasNotFailed(c *cluster.ServiceChange) bool {
 // hasServed reports whether a task of a changed service's new spec is running.
 func (v *View) hasServed(c *cluster.ServiceChange) bool {
 	return slices.ContainsFunc(v.tasksOf(c.Name), func(t *cluster.Task) bool { return status.IsRunning(v.snap, t) })
-}
-
-// hasOneCopyOfCode reports whether the failed service cannot go back without c, because both have their files in one
-// seeded volume. failed may be nil.
-func hasOneCopyOfCode(c, failed *cluster.ServiceChange) bool {
-	return failed != nil && failed.Before != nil &&
-		datasafety.FindContestedVolume(&c.Spec.TaskTemplate, &failed.Before.TaskTemplate) != ""
 }
 
 // maxNamed keeps the reason of a failure within its limit.
