@@ -79,6 +79,11 @@ func (f *Folder) apply(ctx context.Context, r *record, s Source, o Options, from
 		r.Ignored[s.Subpath] = d.Ignored
 	}
 
+	// A folder that starts anew, as on a global service's new node, is not the one from which the clone has pulled.
+	if isFirst && d.HasPredecessor && !f.hasContainersFiles(ctx, r, s.Subpath) {
+		d.Pulled = nil
+	}
+
 	steps, err := f.plan(ctx, r, d.Compare(r.Base, s.Subpath), isRollback)
 	if err != nil {
 		return nil, err
@@ -122,6 +127,18 @@ func (f *Folder) apply(ctx context.Context, r *record, s Source, o Options, from
 
 	r.noteVersion(s.Subpath, s.Version)
 	return left, f.writeRecord(r)
+}
+
+// hasContainersFiles reports whether the folder has, or may have, a file at or below subpath that no delivery has.
+func (f *Folder) hasContainersFiles(ctx context.Context, r *record, subpath string) bool {
+	err := walk(ctx, f.volume, f.locate(subpath), func(at string, info fs.FileInfo) error {
+		name, _ := filelist.Below(f.locate("."), at)
+		if info.IsDir() || f.isOwn(at) || r.Base[name].Content != filelist.Absent {
+			return nil
+		}
+		return fs.SkipAll
+	})
+	return err != nil
 }
 
 func (r *record) noteVersion(subpath, version string) {

@@ -239,8 +239,91 @@ func TestOnlyTheCloneThatHasPulledDeploysOverAContainersFile(t *testing.T) {
 }
 
 func hasPulled(name, content string) func(*filelist.Delivery) {
+	return func(d *filelist.Delivery) {
+		d.Pulled = map[string]filelist.Pull{name: {Content: hash(content), Turn: 1}}
+	}
+}
+
+func hash(content string) filelist.Content {
 	sum := sha256.Sum256([]byte(content))
-	return func(d *filelist.Delivery) { d.Pulled = map[string]filelist.Content{name: filelist.File(sum[:])} }
+	return filelist.File(sum[:])
+}
+
+// pull returns an edit for the deliveries of a clone that has pulled these files just now.
+func (x *fixture) pull(all files) func(*filelist.Delivery) {
+	state, err := x.Answer(x.t.Context(), filelist.Query{WantsBase: true})
+	check(x.t, err)
+
+	pulled := map[string]filelist.Pull{}
+	for name, content := range all {
+		pulled[name] = filelist.Pull{Content: hash(content), Turn: state.Base[name].Turn}
+	}
+	return func(d *filelist.Delivery) { d.Pulled, d.HasPredecessor = pulled, len(state.Base) > 0 }
+}
+
+func TestNoDeployOrRollbackWritesWhatWasPulled(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.deploy("1", files{"signup": "off"}))
+
+	// A container has made these, and has taken both back after the pull.
+	pulled := files{"signup": "on", "ref": "monday"}
+	edit := x.pull(pulled)
+	for _, version := range []string{"2", "1", "3", "2", "4"} {
+		if version != "1" {
+			x.pack(version, pulled, edit)
+		}
+		x.rollBack(version)
+		x.want(files{"signup": "off"})
+	}
+}
+
+func TestARestoredFolderDoesNotGetPulledFiles(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.deploy("1", files{"table": "rows"}))
+	backup := readFiles(t, x.volume.Name())
+
+	for _, version := range []string{"2", "3"} {
+		pulled := files{"table": "none " + version, "log": version}
+		writeFiles(t, x.top, pulled)
+		x.pack(version, pulled, x.pull(pulled))
+		x.rollBack(version)
+	}
+
+	check(t, os.RemoveAll(x.top))
+	writeFiles(t, x.volume.Name(), backup)
+	x.rollBack("3")
+	x.want(files{"table": "rows"})
+}
+
+func TestAPullEndsWithTheUsersChange(t *testing.T) {
+	for name, changed := range map[string]files{"edited": {"a": "mine"}, "deleted": {}} {
+		t.Run(name, func(t *testing.T) {
+			x := newFixture(t, t.TempDir(), false)
+			check(t, x.deploy("1", files{}))
+
+			// A container has made the same change since the pull, so the deploy writes nothing.
+			edit := x.pull(files{"a": "theirs"})
+			writeFiles(t, x.top, changed)
+			x.pack("2", changed, edit)
+			x.rollBack("2")
+
+			x.pack("3", files{"a": "theirs"}, edit)
+			x.rollBack("3")
+			x.want(files{"a": "theirs"})
+		})
+	}
+}
+
+func TestOnlyANewFolderGetsPulledFiles(t *testing.T) {
+	old, pulled := newFixture(t, t.TempDir(), true), files{"conf": "theirs"}
+	old.pack("1", pulled, old.pull(pulled))
+	old.rollBack("1")
+	old.want(files{})
+
+	x := newFixture(t, t.TempDir(), true)
+	x.pack("2", pulled, old.pull(pulled))
+	x.rollBack("2")
+	x.want(pulled)
 }
 
 func TestAPulledFileCanBeReverted(t *testing.T) {

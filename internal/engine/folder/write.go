@@ -107,14 +107,12 @@ func (w *writer) run(ctx context.Context, r *record, steps []filelist.Step) erro
 }
 
 func (w *writer) step(ctx context.Context, s filelist.Step) error {
-	// A chmod or a chown in the project is passed on. Elsewhere, those of containers stay.
-	isThere := s.Present.Content != filelist.Absent && s.From.Content == s.To.Content
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case s.Action == filelist.Write:
 		return w.write(s)
-	case s.Action == filelist.Note && isThere && !s.From.HasSameAccess(s.To):
+	case s.ChangesAccess(): // elsewhere, the modes and owners that containers have set stay
 		return w.setAccess(w.locate(s.To.Path), s.To, w.chooseOwner(s))
 	}
 	return nil

@@ -19,11 +19,24 @@ type Delivery struct {
 	Kept []string `cbor:",omitempty"`
 	// Ignored names the part of Kept that `shoal files ignore` protects, from rollbacks too.
 	Ignored []string `cbor:",omitempty"`
-	// Pulled has the content that the deploying clone has pulled or pushed since the last delivery of each path.
-	Pulled map[string]Content `cbor:",omitempty"`
+	// Pulled has what the deploying clone has pulled or pushed.
+	Pulled map[string]Pull `cbor:",omitempty"`
+	// HasPredecessor means that the folder for which it was made has had a delivery before.
+	HasPredecessor bool `cbor:",omitempty"`
 	// Owner owns the files on the client. A new folder goes to that user unless the container has one.
 	Owner Owner
 }
+
+// Pull is the content that a clone and a node both had at a path after a pull or a push.
+type Pull struct {
+	Content Content
+	// Turn is the path's [Known.Turn] at that time.
+	Turn int
+}
+
+// Counts reports whether no delivery has replaced the pull. A restore takes a path's turn back, and the pull still
+// counts: the restored file must not get the pulled content.
+func (p Pull) Counts(base Known) bool { return base.Turn <= p.Turn }
 
 // Check returns an error if a path leads out of the delivery.
 func (d *Delivery) Check() error {
@@ -52,8 +65,10 @@ type Known struct {
 	// No rollback goes further back.
 	Written *Entry    `cbor:"21,keyasint,omitempty"`
 	Since   []Content `cbor:"22,keyasint,omitempty"`
-	// Turn counts the deliveries of the path.
+	// Turn grows with each delivery that writes the path, or that differs from its [Pull].
 	Turn int `cbor:"23,keyasint,omitempty"`
+	// WasPulled means that a clone may have a pull of the path, so Turn must outlast the file's deletion.
+	WasPulled bool `cbor:"24,keyasint,omitempty"`
 }
 
 // Present is what the node has at a path.
@@ -72,8 +87,8 @@ type Present struct {
 type Change struct {
 	From Known
 	To   Entry
-	// Pulled is nil unless the deploying clone has pulled the path.
-	Pulled *Content
+	// Pulled is nil unless the deploying clone has a pull of the path that counts.
+	Pulled *Pull
 }
 
 // Compare returns the changes of a delivery whose top is at subpath in the folder. The user may have put back what the
@@ -83,7 +98,7 @@ func (d *Delivery) Compare(base Base, subpath string) []Change {
 	kept, listed := NewSet(d.Kept...), make(map[string]bool, len(d.Entries))
 	newChange := func(relative string, to Entry) Change {
 		c := Change{From: base[to.Path], To: to}
-		if pulled, ok := d.Pulled[relative]; ok {
+		if pulled, ok := d.Pulled[relative]; ok && pulled.Counts(c.From) {
 			c.Pulled = &pulled
 		}
 		return c
@@ -113,7 +128,8 @@ func (d *Delivery) Compare(base Base, subpath string) []Change {
 
 	for relative, pulled := range d.Pulled {
 		name := path.Join(subpath, relative)
-		if pulled.IsFile() && !listed[name] && base[name].Content == Absent && !kept.Covers(relative) {
+		isGone := pulled.Content.IsFile() && pulled.Counts(base[name]) && !listed[name]
+		if isGone && base[name].Content == Absent && !kept.Covers(relative) {
 			deletions = append(deletions, newChange(relative, Entry{Path: name}))
 		}
 	}
@@ -122,9 +138,12 @@ func (d *Delivery) Compare(base Base, subpath string) []Change {
 	return append(deletions, updates...)
 }
 
-func (c Change) changesContent() bool {
-	return c.From.Content != c.To.Content || (c.Pulled != nil && *c.Pulled != c.To.Content)
-}
+func (c Change) changesContent() bool { return c.From.Content != c.To.Content || c.ReplacesPull() }
+
+// ReplacesPull reports whether the user has changed the path since its pull.
+func (c Change) ReplacesPull() bool { return c.Pulled != nil && c.Pulled.Content != c.To.Content }
+
+func (c Change) isPulled(content Content) bool { return c.Pulled != nil && c.Pulled.Content == content }
 
 // Action is what becomes of a [Change].
 type Action int
@@ -146,19 +165,17 @@ const GoneHere = "is gone here, and Git has no copy"
 // Containers' files are named relative to that path's folder.
 func (c Change) Judge(p Present) (_ Action, reason string) {
 	from, to := c.From.Content, c.To.Content
-	isPulled := func(content Content) bool { return c.Pulled != nil && *c.Pulled == content }
 	isOlder := slices.Contains(c.From.Replaced, to) && !slices.Contains(c.From.Since, to)
 	switch {
 	case !c.changesContent(), p.Content == to:
 		return Note, ""
+	case c.isPulled(to): // it is no change of the user's, whatever the node has by now
+		return Note, ""
 	case from == Folder && to == Absent: // it stays while it has files
 		return Write, ""
-	case p.Content == from && isOlder && !isPulled(from):
+	case p.Content == from && isOlder && !c.isPulled(from):
 		return Conflict, "is older here than what a container has made of it"
-	case p.Content == from:
-	case isPulled(to): // the user has not changed it, and the container has gone on
-		return Note, ""
-	case isPulled(p.Content):
+	case p.Content == from, c.isPulled(p.Content):
 	case p.Content == Absent:
 		return Conflict, "was deleted by a container"
 	case from == Absent:
@@ -206,6 +223,12 @@ type Step struct {
 	Reason  string
 }
 
+// ChangesAccess reports whether the step passes on a chmod or a chown in the project, and nothing else.
+func (s Step) ChangesAccess() bool {
+	isThere := s.Present.Content != Absent && s.From.Content == s.To.Content
+	return s.Action == Note && isThere && !s.From.HasSameAccess(s.To)
+}
+
 // Plan judges the changes of one delivery. present has an element for each.
 func Plan(changes []Change, present []Present, isRollback bool) []Step {
 	steps, isWritten := make([]Step, len(changes)), map[string]bool{}
@@ -239,10 +262,18 @@ func appendLatest(versions []Content, latest Content) []Content {
 func (s Step) Outcome() Known {
 	next := s.From
 	next.Entry = s.To
-	next.Path, next.Time, next.Turn = "", 0, next.Turn+1
+	next.Path, next.Time = "", 0
+	if s.ReplacesPull() {
+		next.Turn, next.WasPulled = s.Pulled.Turn+1, true
+	} else if s.Action == Write {
+		next.Turn++
+	}
 
 	// Content does not tell whose a file is: the user may have copied the container's version into the project.
 	switch {
+	case s.isPulled(s.To.Content) && s.To.Content != s.From.Content:
+		next.Replaced, next.Since = appendLatest(next.Replaced, s.From.Content), nil
+		next.Written = &Entry{Content: s.To.Content, Size: s.To.Size}
 	case s.Present.Content != s.From.Content && s.Present.Content != Folder:
 		next.Replaced, next.Since = appendLatest(next.Replaced, s.From.Content), nil
 		next.Written = &Entry{Content: s.Present.Content, Size: s.Present.Size}

@@ -120,6 +120,15 @@ func TestLastingFolders(t *testing.T) {
 	want(true, "is live", "deploy")
 	p.wantInWeb("after the revert", "/code/main", "three")
 
+	// What a pull has written is no edit, also once a container has taken it back.
+	p.runInWeb("echo edited >/code/main; echo new >/data/b")
+	want(true, "", "files pull", "code/main", "data")
+	p.runInWeb("echo three >/code/main; rm /data/b")
+	want(true, "", "compose", "restart")
+	want(true, "is live", "deploy")
+	p.wantInWeb("after a pull", "/code/main /data/*", "three upload")
+	want(true, "", "files pull", "code/main", "data")
+
 	p.runInWeb("echo again >>/app.ini")
 	p.write("compose.yaml", strings.Replace(notesService, ":/app.ini", ":/app.ini:ro", 1))
 	want(true, "./app.ini stays in the volume", "deploy")

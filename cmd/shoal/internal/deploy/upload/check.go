@@ -32,11 +32,14 @@ type delivery struct {
 	free    int64
 	// replacesPulled means that the node needs it even if the deployed version has the same files.
 	replacesPulled bool
+	// hasEdits means that it brings a node more than what the node has, or what was pulled from there.
+	hasEdits bool
 }
 
 func (s *Sender) newDelivery(f *Folder) *delivery {
-	d := &delivery{Entries: f.files.listEntries(), Ignored: s.Stack.listKept(f), Pulled: map[string]filelist.Content{}}
+	d := &delivery{Entries: f.files.listEntries(), Ignored: s.Stack.listKept(f), Pulled: map[string]filelist.Pull{}}
 	d.Kept, d.Owner = slices.Concat(f.nested, d.Ignored), s.Stack.Permissions.findAuthor()
+	d.HasPredecessor = s.Stack.findDelivery("", f).Source != ""
 	return d
 }
 
@@ -68,7 +71,7 @@ func (s *Sender) Check(ctx context.Context, choices []Choice) (conflicts []Confl
 	}
 
 	for _, f := range folders {
-		if f.files == nil || (s.findDeployedVersion(f) != "" && len(s.Stack.readPulled(f.Volume)) == 0) {
+		if f.files == nil || (s.findDeployedVersion(f) != "" && len(s.Stack.readPulled(s.listPrimaries(f)...)) == 0) {
 			continue
 		}
 
@@ -102,7 +105,9 @@ func (s *Sender) HasUploads() bool {
 func (s *Sender) listPrimaries(f *Folder) (homes []remote) {
 	for _, v := range s.Stack.Volumes {
 		if v.Name == f.Volume && !v.Lost {
-			homes = append(homes, s.newRemote(f, shoalapi.Builder{ID: v.HomeID, Name: v.Home}))
+			r := s.newRemote(f, shoalapi.Builder{ID: v.HomeID, Name: v.Home})
+			r.id = v.ID
+			homes = append(homes, r)
 		}
 	}
 	if len(homes) == 0 {
@@ -198,9 +203,11 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 		return nil, err
 	}
 
+	maps.Copy(d.Pulled, s.Stack.readPulled(s.listPrimaries(f)...).listCurrent(f, state.Base))
+	d.HasPredecessor = d.HasPredecessor || len(state.Base) > 0
+
 	// A file that Git ignores is missing in a new clone, and with --skip-untracked. It must not count as deleted.
 	rules := s.Stack.newIgnoreRules(f)
-	maps.Copy(d.Pulled, s.Stack.readPulled(f.Volume).listCurrent(f, state.Base))
 	changes := slices.DeleteFunc(d.Compare(state.Base, f.Subpath), func(c filelist.Change) bool {
 		relative, _ := filelist.Below(f.Subpath, c.To.Path)
 		if c.To.Content != filelist.Absent {
@@ -230,7 +237,8 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 	d.to, d.free = r, state.Free
 	for i, step := range filelist.Plan(changes, state.Present, false) {
 		relative, _ := filelist.Below(f.Subpath, step.To.Path)
-		d.replacesPulled = d.replacesPulled || (step.Pulled != nil && step.Action == filelist.Write)
+		d.replacesPulled = d.replacesPulled || step.ReplacesPull()
+		d.hasEdits = d.hasEdits || step.Action != filelist.Note || step.ChangesAccess()
 		switch {
 		case step.Action == filelist.Conflict:
 			conflicts = append(conflicts, Conflict{path.Join(f.Path, relative), step.Reason, f.Path})
@@ -239,6 +247,15 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 		}
 	}
 	return conflicts, nil
+}
+
+// hasOnlyPulls reports whether a folder differs from its deployed version only by pulls and pushes.
+func (s *Sender) hasOnlyPulls(ctx context.Context, f *Folder) bool {
+	remotes, d := s.listPrimaries(f), s.newDelivery(f)
+	return len(s.Stack.readPulled(remotes...)) > 0 && !slices.ContainsFunc(remotes, func(r remote) bool {
+		_, err := s.checkOn(ctx, r, f, d)
+		return err != nil || d.hasEdits
+	})
 }
 
 // uploadContent gives a large folder's node the files that it lacks.

@@ -112,9 +112,9 @@ func (s *Sync) pullScope(ctx context.Context, sc scope, wanted []Difference, isO
 	}
 	defer root.Close()
 
-	pulled := s.Stack.readPulled(sc.Volume)
+	pulled := s.Stack.readPulled(sc.remote)
 	if !isOfSetAside {
-		defer func() { err = errors.Join(err, s.Stack.writePulled(sc.Volume, pulled)) }()
+		defer func() { err = errors.Join(err, s.Stack.writePulled(sc.remote, pulled)) }()
 	}
 
 	query, expected := filelist.Query{IsOfSetAside: isOfSetAside}, map[string]Difference{}

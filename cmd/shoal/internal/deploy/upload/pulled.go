@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 
@@ -11,52 +12,49 @@ import (
 )
 
 // pulledFiles has what one clone has pulled from a volume or pushed to it, by path in the node's folder. Only that
-// clone may deploy over those versions: a colleague's has never seen them. It lies in the user's cache, since without
-// it a deploy leaves them as they are.
-type pulledFiles map[string]pulledFile
-
-type pulledFile struct {
-	// Base and Turn tell what had been delivered then. The pull counts until the next delivery of the path.
-	Base    filelist.Content
-	Turn    int
-	Content filelist.Content
-}
+// clone may deploy over those versions: a colleague's has never seen them. It lies in the user's cache. Without it,
+// those versions count as the user's changes.
+type pulledFiles map[string]filelist.Pull
 
 func (p pulledFiles) note(name string, base filelist.Known, content filelist.Content) {
-	p[name] = pulledFile{base.Content, base.Turn, content}
+	p[name] = filelist.Pull{Content: content, Turn: base.Turn}
 }
 
-// listCurrent returns the content of those that still count, by relative path in a folder.
-func (p pulledFiles) listCurrent(f *Folder, base filelist.Base) map[string]filelist.Content {
-	current := map[string]filelist.Content{}
+// listCurrent returns those that still count, by relative path in a folder.
+func (p pulledFiles) listCurrent(f *Folder, base filelist.Base) map[string]filelist.Pull {
+	current := map[string]filelist.Pull{}
 	for name, file := range p {
 		relative, isWithin := filelist.Below(f.Subpath, name)
-		if isWithin && file.Base == base[name].Content && file.Turn == base[name].Turn {
-			current[relative] = file.Content
+		if isWithin && file.Counts(base[name]) {
+			current[relative] = file
 		}
 	}
 	return current
 }
 
-func (s Stack) locatePulled(volume string) (string, error) {
+// locatePulled goes by the volume's ID, since a new volume or another server must get the pulled files.
+func (s Stack) locatePulled(r remote) (string, error) {
 	dir, err := os.UserCacheDir()
-	name := sha256.Sum256([]byte(s.Dir + "\x00" + volume))
+	name := sha256.Sum256([]byte(s.Dir + "\x00" + r.volume + "\x00" + r.id))
 	return filepath.Join(dir, "shoal", "pulled", fmt.Sprintf("%.16x", name)), err
 }
 
-func (s Stack) readPulled(volume string) pulledFiles {
-	pulled := pulledFiles{}
-	if file, err := s.locatePulled(volume); err == nil {
+func (s Stack) readPulled(remotes ...remote) pulledFiles {
+	all := pulledFiles{}
+	for _, r := range remotes {
+		file, _ := s.locatePulled(r) // without a cache, no pull has succeeded
 		data, _ := os.ReadFile(file) // most clones have pulled nothing
-		if filelist.Decode(bytes.NewReader(data), &pulled) != nil || pulled == nil {
-			return pulledFiles{}
+
+		var pulled pulledFiles
+		if filelist.Decode(bytes.NewReader(data), &pulled) == nil {
+			maps.Copy(all, pulled)
 		}
 	}
-	return pulled
+	return all
 }
 
-func (s Stack) writePulled(volume string, pulled pulledFiles) error {
-	file, err := s.locatePulled(volume)
+func (s Stack) writePulled(r remote, pulled pulledFiles) error {
+	file, err := s.locatePulled(r)
 	if err != nil {
 		return err
 	}

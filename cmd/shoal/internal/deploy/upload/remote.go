@@ -35,6 +35,8 @@ type remote struct {
 	cli           command.Cli
 	stack, volume string
 	node          shoalapi.Builder
+	// id is that of the volume, or "" while the swarm does not track it.
+	id string
 }
 
 func (r remote) address(route shoalapi.Pattern) (command.Cli, string) {

@@ -142,6 +142,9 @@ func (s *Sender) completeFolder(ctx context.Context, service string, f *Folder) 
 		return image, nil
 	}
 	if d == nil { // a comparison has checked none
+		if s.hasOnlyPulls(ctx, f) {
+			return deployed.Source, nil
+		}
 		d = s.newDelivery(f)
 	}
 	if err := s.uploadContent(ctx, f, d); err != nil {

@@ -265,8 +265,8 @@ func (s *Sync) collect(sc scope, state filelist.State) map[string]*Difference {
 		d := add(e.Path)
 		d.Server, d.serverSize = e.Content, e.Size
 	}
-	for relative, pulled := range s.Stack.readPulled(sc.Volume).listCurrent(sc.Folder, state.Base) {
-		add(path.Join(sc.Subpath, relative)).Agreed = pulled
+	for relative, pulled := range s.Stack.readPulled(sc.remote).listCurrent(sc.Folder, state.Base) {
+		add(path.Join(sc.Subpath, relative)).Agreed = pulled.Content
 	}
 	if sc.files != nil {
 		for _, e := range sc.files.listEntries() {
@@ -425,11 +425,11 @@ func (s *Sync) pushScope(ctx context.Context, sc scope, found []Difference) erro
 		return err
 	}
 
-	pulled := s.Stack.readPulled(sc.Volume)
+	pulled := s.Stack.readPulled(sc.remote)
 	for _, d := range found {
 		pulled.note(path.Join(sc.Subpath, d.relative), d.base, d.Here)
 	}
-	return s.Stack.writePulled(sc.Volume, pulled)
+	return s.Stack.writePulled(sc.remote, pulled)
 }
 
 // Format returns the difference's path as the Compose file would have it. A folder ends in a slash.
