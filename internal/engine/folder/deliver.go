@@ -189,7 +189,8 @@ func (f *Folder) plan(
 
 // Push gives the folder these entries, whatever containers have done. An absent one is deleted. The content of files
 // must have been uploaded. What they replace is set aside. The base stays as it is, so that a push counts as a
-// container's write, which no rollback and no other clone undoes.
+// container's write, which no rollback and no other clone undoes. d.Kept names the files that the client has as they
+// are here.
 func (f *Folder) Push(ctx context.Context, d filelist.Delivery) error {
 	r, err := f.readRecord(ctx, nil)
 	if err != nil {
@@ -197,8 +198,9 @@ func (f *Folder) Push(ctx context.Context, d filelist.Delivery) error {
 	}
 
 	var changes []filelist.Change
+	isClients := filelist.NewSet(d.Kept...)
 	for _, e := range d.Entries {
-		changes = append(changes, filelist.Change{From: r.Base[e.Path], To: e})
+		changes, isClients[e.Path] = append(changes, filelist.Change{From: r.Base[e.Path], To: e}), true
 	}
 
 	steps, err := f.plan(ctx, r, changes, false)
@@ -208,6 +210,11 @@ func (f *Folder) Push(ctx context.Context, d filelist.Delivery) error {
 
 	var open []string
 	for i, step := range steps {
+		// A database and its journal that come together must not set each other aside.
+		steps[i].Present.Companions = slices.DeleteFunc(step.Present.Companions, func(name string) bool {
+			return isClients[name]
+		})
+
 		switch {
 		case step.Present.Content == step.To.Content:
 			steps[i].Action = filelist.Note

@@ -448,6 +448,20 @@ func TestAPushSetsAside(t *testing.T) {
 	}
 }
 
+func TestAPushKeepsItsOwnJournal(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	writeFiles(t, x.top, files{"db": "theirs", "db-wal": "their latest", "db-shm": "equal"})
+
+	pushed := files{"db": "mine", "db-wal": "my latest"}
+	for name, content := range pushed {
+		check(t, x.Receive(t.Context(), bytes.NewReader(upload(t, name, content, 0))))
+	}
+
+	d := filelist.Delivery{Entries: x.pack("push", pushed, nil).Entries[1:], Kept: []string{"db-shm"}}
+	check(t, x.Push(t.Context(), d))
+	x.want(files{"db": "mine", "db-wal": "my latest", "db-shm": "equal"})
+}
+
 func TestNoRequestLeavesTheFolder(t *testing.T) {
 	x := newFixture(t, t.TempDir(), true)
 	writeFiles(t, x.scratch, files{"secret": "the host's"})

@@ -129,6 +129,15 @@ func TestLastingFolders(t *testing.T) {
 	p.wantInWeb("after a pull", "/code/main /data/*", "three upload")
 	want(true, "", "files pull", "code/main", "data")
 
+	// Two histories of a folder are not mixed.
+	p.runInWeb("cd /data; echo trial | tee table log index")
+	p.write("data/table", "real\n")
+	p.write("data/log", "real\n")
+	want(false, "compose.yaml data To leave", "deploy")
+	want(false, "./data/index", "files push", "data")
+	want(true, "deleted ./data/index", "files push", "--yes", "data")
+	p.wantInWeb("after the push of a folder", "/data/*", "upload real real")
+
 	p.runInWeb("echo again >>/app.ini")
 	p.write("compose.yaml", strings.Replace(notesService, ":/app.ini", ":/app.ini:ro", 1))
 	want(true, "./app.ini stays in the volume", "deploy")

@@ -224,14 +224,8 @@ func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error 
 		lines = append(lines, fmt.Sprintf("  and %d more, which 'shoal files status' lists", more))
 	}
 
-	// With many conflicts, the advised commands name the folders instead of each file.
-	for _, c := range conflicts {
-		if len(conflicts) > maxListedConflicts {
-			c.Path = c.Folder
-		}
-		if typed := p.formatLocalPath(c.Path); !slices.Contains(paths, typed) {
-			paths = append(paths, typed)
-		}
+	for _, relative := range listPathsToSettle(conflicts) {
+		paths = append(paths, p.formatLocalPath(relative))
 	}
 
 	spell := func(verb string) string { return "\n  " + append(advice.Command{"files", verb}, paths...).String() }
@@ -243,6 +237,27 @@ func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error 
 
 	return fmt.Errorf("nothing was changed, because this deploy would lose files on the server:\n%s\n%s\n%s",
 		strings.Join(lines, "\n"), strings.Join(ways, "\n"), "To leave the server's as they are from now on:"+spell("ignore"))
+}
+
+// listPathsToSettle returns the paths for the advised commands. A folder stands for its files if the conflicts are
+// many, or if its data has two histories: a mix of their files would corrupt a database.
+func listPathsToSettle(conflicts []upload.Conflict) (paths []string) {
+	dataFiles := map[string]int{} // by folder
+	for _, c := range conflicts {
+		if c.MayBeData {
+			dataFiles[c.Folder]++
+		}
+	}
+
+	for _, c := range conflicts {
+		if len(conflicts) > maxListedConflicts || dataFiles[c.Folder] > 1 {
+			c.Path = c.Folder
+		}
+		if !slices.Contains(paths, c.Path) {
+			paths = append(paths, c.Path)
+		}
+	}
+	return paths
 }
 
 // formatLocalPath returns a path of the project as the user would type it. For a Git deployment, the path stays

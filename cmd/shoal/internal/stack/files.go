@@ -53,10 +53,11 @@ changed. It asks before it overwrites a change of yours.`,
 		Use:   "push [OPTIONS] [PATH...]",
 		Short: "Send your files to the server, and set its own aside",
 		Long: `Send your files to the server: those at a PATH, or else all that you have changed.
-Running containers see them at once. What they replace is set aside, and
-'shoal files pull --replaced' gets it back. Files that only a container has made
-stay as they are.`,
+A folder at a PATH becomes equal to yours, so it asks before containers' other
+files there go. Running containers see yours at once. What they replace is set
+aside, and 'shoal files pull --replaced' gets it back.`,
 	})
+	push.Flags().BoolP("yes", "y", false, "Replace a whole folder without asking")
 
 	ignore := newFilesSubcommand(dockerCLI, filesCommand.ignore, &cobra.Command{
 		Use:   "ignore [OPTIONS] PATH...",
@@ -183,15 +184,17 @@ func printDifferences(out io.Writer, title string, all []upload.Difference, desc
 	}
 }
 
+func (c filesCommand) confirm(ctx context.Context, question string) error {
+	if isSet(c.Flags(), "yes") {
+		return nil
+	}
+	return prompt.Confirm(ctx, c.cli, progress.Wrap(question, "  "), "nothing was changed; --yes skips the question")
+}
+
 func (c filesCommand) pull(ctx context.Context, paths []string) error {
 	options := upload.PullOptions{IsOfSetAside: isSet(c.Flags(), "replaced")}
 	options.Confirm = func(ctx context.Context, changed []string) error {
-		if isSet(c.Flags(), "yes") {
-			return nil
-		}
-
-		question := "This overwrites your changes to " + text.Printable(text.ListSome(changed, 3)) + "."
-		return prompt.Confirm(ctx, c.cli, question, "nothing was changed; --yes skips the question")
+		return c.confirm(ctx, "This overwrites your changes to "+text.Printable(text.ListSome(changed, 3))+".")
 	}
 
 	pulled, err := c.sync.Pull(ctx, paths, options)
@@ -209,7 +212,10 @@ func (c filesCommand) pull(ctx context.Context, paths []string) error {
 }
 
 func (c filesCommand) push(ctx context.Context, paths []string) error {
-	pushed, err := c.sync.Push(ctx, paths)
+	pushed, err := c.sync.Push(ctx, paths, func(ctx context.Context, undone []string) error {
+		return c.confirm(ctx, "This replaces the whole folder, and also sets aside what containers have written to "+
+			text.Printable(text.ListSome(undone, 3))+". To send only some files, name them instead. Continue?")
+	})
 	describe := func(d upload.Difference) string { return describeChange(d.Server, d.Here) }
 	printDifferences(c.cli.Out(), "Pushed:", pushed, describe)
 

@@ -49,6 +49,8 @@ type Conflict struct {
 	Path, Reason string
 	// Folder is the mounted path that has it.
 	Folder string
+	// MayBeData means that a container has a part in it, and that Git does not track the file.
+	MayBeData bool
 }
 
 // Check compares the changed folders of the choices with their nodes, and returns the conflicts. It changes nothing
@@ -241,7 +243,8 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 		d.hasEdits = d.hasEdits || step.Action != filelist.Note || step.ChangesAccess()
 		switch {
 		case step.Action == filelist.Conflict:
-			conflicts = append(conflicts, Conflict{path.Join(f.Path, relative), step.Reason, f.Path})
+			mayBeData := step.Reason != filelist.GoneHere && !step.From.IsTracked && !step.To.IsTracked
+			conflicts = append(conflicts, Conflict{path.Join(f.Path, relative), step.Reason, f.Path, mayBeData})
 		case step.Action == filelist.Write && step.To.Content.IsFile() && f.files.isLarge() && state.Received[i] >= 0:
 			d.uploads = append(d.uploads, fileUpload{step.To, f.files.localPath(relative), state.Received[i]})
 		}

@@ -330,32 +330,51 @@ func readLocal(file string, followsLink bool) (filelist.Content, error) {
 	return filelist.File(hash.Sum(nil)), err
 }
 
-// Push gives the server the files at and below local paths, or else all that have changed here. It returns what it has
-// changed there.
-func (s *Sync) Push(ctx context.Context, paths []string) (pushed []Difference, _ error) {
+// Push makes the server's files at and below local paths equal to those here. Without a path, it sends all that have
+// changed here. It returns what it has changed there. confirm returns an error unless containers' changes to these
+// files may go, which the user has neither changed nor named.
+func (s *Sync) Push(
+	ctx context.Context, paths []string, confirm func(ctx context.Context, paths []string) error,
+) (pushed []Difference, _ error) {
 	scopes, err := s.findScopes(ctx, paths)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, sc := range scopes {
+	var undone []string
+	wanted := make([][]Difference, len(scopes))
+	for i, sc := range scopes {
 		sc, err = s.includeNamedPath(ctx, sc)
 		if err != nil {
-			return pushed, err
+			return nil, err
 		}
 
 		found, err := s.compare(ctx, sc, false)
 		if err != nil {
-			return pushed, err
+			return nil, err
 		}
 
-		found = slices.DeleteFunc(found, func(d Difference) bool { return !isPushed(sc, d) })
-		if len(found) > 0 {
-			if err := s.pushScope(ctx, sc, found); err != nil {
+		scopes[i], wanted[i] = sc, slices.DeleteFunc(found, func(d Difference) bool { return !isPushed(sc, d) })
+		for _, d := range wanted[i] {
+			isNamedFile := d.relative == sc.relative && d.Server != filelist.Folder
+			if d.Here == d.Agreed && d.Server != filelist.Absent && !isNamedFile {
+				undone = append(undone, d.Format())
+			}
+		}
+	}
+	if len(undone) > 0 {
+		if err := confirm(ctx, undone); err != nil {
+			return nil, err
+		}
+	}
+
+	for i, sc := range scopes {
+		if len(wanted[i]) > 0 {
+			if err := s.pushScope(ctx, sc, wanted[i]); err != nil {
 				return pushed, err
 			}
 		}
-		pushed = append(pushed, found...)
+		pushed = append(pushed, wanted[i]...)
 	}
 	return pushed, nil
 }
@@ -376,16 +395,16 @@ func (s *Sync) includeNamedPath(ctx context.Context, sc scope) (_ scope, err err
 	return sc, nil
 }
 
-// isPushed reports whether a push sends a difference. It never deletes what only a container has made, and without a
-// path only what Git has too.
+// isPushed reports whether a push sends a difference. A named folder goes as a whole, since a database's files from
+// two histories do not fit together. Without a path, it deletes only what Git has too.
 func isPushed(sc scope, d Difference) bool {
 	switch {
 	case d.Here != filelist.Absent:
 		return d.local.Content != filelist.Absent && (sc.isNamed || d.IsChangedHere())
-	case d.Agreed == filelist.Absent, sc.kind == missing:
+	case sc.kind == missing:
 		return false
 	case sc.isNamed:
-		return d.IsChangedHere() || d.relative == sc.relative
+		return sc.files.findLeftOut(d.relative) == ""
 	}
 	return d.IsChangedHere() && d.base.IsTracked
 }
@@ -421,6 +440,13 @@ func (s *Sync) pushScope(ctx context.Context, sc scope, found []Difference) erro
 
 	slices.Reverse(deletions) // a folder after its content
 	d := filelist.Delivery{Entries: append(deletions, updates...), Owner: s.Stack.Permissions.findAuthor()}
+	if sc.isNamed {
+		for _, e := range sc.files.listEntries() {
+			if _, isWithin := filelist.Below(sc.relative, e.Path); isWithin && e.Content.IsFile() {
+				d.Kept = append(d.Kept, path.Join(sc.Subpath, e.Path))
+			}
+		}
+	}
 	if err := sc.remote.change(ctx, shoalapi.PathFolderPush, d); err != nil {
 		return err
 	}
