@@ -23,7 +23,7 @@ import (
 //  3. A mode that only comes from the umask becomes 0644 or 0755 too (umask.go).
 //  4. Any other file keeps its mode.
 //
-// An untracked file also keeps an owner other than the deploying user.
+// An untracked file also keeps an owner other than the deploying user and, in a lasting folder, the Compose file's.
 type Permissions struct {
 	settings []compose.Permission
 	// hasLocal is false where this machine's modes and owners say nothing, as on Windows.
@@ -150,6 +150,7 @@ func (l *listing) chooseAccess(e source.Entry, isTracked bool) access {
 
 	switch {
 	case setting.Owner != nil, !p.hasLocal, !p.hasOtherOwner(e):
+	case l.lasts && p.isAuthors(e): // or else a deploy with sudo would look like a chown of every file
 	case !isTracked:
 		chosen.owner = &compose.Owner{UID: e.UID, GID: e.GID}
 	case !p.isAuthors(e):

@@ -105,6 +105,15 @@ func TestUntrackedFileKeepsAnotherOwner(t *testing.T) {
 	}
 }
 
+func TestSudoChangesNoOwnerInALastingFolder(t *testing.T) {
+	s := stackWithModes(t, "x/=755 x/a=644", "x")
+	s.Permissions.user++
+
+	if got := planOne(t, s).Folders[0].files.owners; len(got) > 0 {
+		t.Errorf("got the owners %v, want none", got)
+	}
+}
+
 func TestVolumeOfAnEmptyFolderHasItsMode(t *testing.T) {
 	first := planOne(t, stackWithModes(t, "x/=777", "x")).Mount
 
