@@ -22,6 +22,8 @@ type State struct {
 	Tree []Entry `cbor:",omitempty"`
 	// Free is the room on the folder's disk, in bytes.
 	Free int64
+	// IsMissing is set by a client that has found no such volume on the node.
+	IsMissing bool `cbor:"-"`
 }
 
 const (

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -205,7 +206,12 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 		return nil, err
 	}
 
-	maps.Copy(d.Pulled, s.Stack.readPulled(s.listPrimaries(f)...).listCurrent(f, state.Base))
+	// A volume that was removed keeps its ID, but the next one is not that from which the clone has pulled.
+	if !state.IsMissing {
+		maps.Copy(d.Pulled, s.Stack.readPulled(s.listPrimaries(f)...).listCurrent(f, state.Base))
+	} else if file, err := s.Stack.locatePulled(r); err == nil && !s.IsDryRun {
+		_ = os.Remove(file) // most clones have pulled nothing
+	}
 	d.HasPredecessor = d.HasPredecessor || len(state.Base) > 0
 
 	// A file that Git ignores is missing in a new clone, and with --skip-untracked. It must not count as deleted.

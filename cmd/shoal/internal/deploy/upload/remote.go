@@ -73,6 +73,7 @@ func (r remote) ask(ctx context.Context, q filelist.Query) (state filelist.State
 	response, err := r.post(ctx, shoalapi.PathFolderState, q)
 	if errdefs.IsNotFound(err) {
 		state.Present, state.Received = make([]filelist.Present, len(q.Probes)), make([]int64, len(q.Probes))
+		state.IsMissing = true
 		return state, nil
 	}
 	if err != nil {
