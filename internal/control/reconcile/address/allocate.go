@@ -153,8 +153,8 @@ func (a *allocator) needsMesh(serviceID string) bool {
 	return v
 }
 
-// allocateAddrs allocates one address per family of the network for a task or service, IPv4 first. It uses requested4
-// and requested6 if they are valid.
+// allocateAddrs allocates one address per family of the network for a task's ID or a service's name, IPv4 first. It
+// uses requested4 and requested6 if they are valid.
 func (a *allocator) allocateAddrs(
 	n *cluster.Network,
 	owner string,
@@ -220,7 +220,7 @@ func (a *allocator) allocateAddrs(
 // allocateFromAny allocates an address from the first pool that is not full.
 func allocateFromAny(pools []*pool, owner string) (*pool, netip.Addr) {
 	for _, p := range pools {
-		if addr, ok := p.allocateFor(owner); ok {
+		if addr, ok := p.allocateFrom(p.firstChoice(owner)); ok {
 			return p, addr
 		}
 	}

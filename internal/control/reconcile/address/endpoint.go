@@ -25,11 +25,18 @@ const (
 // the services that wait.
 const endpointRetryInterval = 5 * time.Second
 
+// namesakePatience is how long a new service waits for the VIP of a removed service with its name.
+const namesakePatience = 3 * time.Second
+
 // planService derives the service's endpoint from its spec, allocating dynamic ports and VIPs.
 func planService(snap *store.Snapshot, id string, env reconcile.Env) reconcile.Plan {
 	svc, ok := store.Get[*cluster.Service](snap, id)
 	if !ok {
 		return reconcile.Plan{}
+	}
+
+	if env.Now.Before(svc.CreatedAt.Add(namesakePatience)) && isVIPHeldByNamesake(snap, svc) {
+		return reconcile.Plan{ReplanAt: env.Now.Add(releasePollInterval / 5)}
 	}
 
 	var spec swarm.EndpointSpec
@@ -116,8 +123,21 @@ func planService(snap *store.Snapshot, id string, env reconcile.Env) reconcile.P
 	return reconcile.Plan{Groups: []store.Group{{Why: "service gets its endpoint", Changes: changes}}}
 }
 
+// isVIPHeldByNamesake reports whether the address that a service would get is still claimed by a removed service with
+// its name.
+func isVIPHeldByNamesake(snap *store.Snapshot, svc *cluster.Service) bool {
+	return len(svc.Endpoint.VirtualIPs) == 0 && slices.ContainsFunc(svc.NetworkIDs(), func(id string) bool {
+		n, ok := store.Get[*cluster.Network](snap, id)
+		return ok && slices.ContainsFunc(newPools(snap, n), func(p *pool) bool {
+			c, ok := store.Get[*cluster.Claim](snap, cluster.ClaimAddr(id, p.addr(p.firstChoice(svc.Spec.Name))))
+			return ok && c.OwnerName == svc.Spec.Name
+		})
+	})
+}
+
 // allocateVIPs returns one VIP per network and address family, keeping existing ones, and the claims for the new
-// ones. A service in DNS round-robin mode has none.
+// ones. A service in DNS round-robin mode has none. A VIP follows from the service's name, so that a proxy which has
+// looked it up once still reaches the service after `down` and `up`.
 //
 // Docker's clients expect a VIP on the ingress network too. The mesh does not use it, so a service does without if
 // that network is full.
@@ -154,7 +174,7 @@ func allocateVIPs(
 			continue
 		}
 
-		addrs, problem := a.allocateAddrs(n, svc.ID, netip.Addr{}, netip.Addr{})
+		addrs, problem := a.allocateAddrs(n, svc.Spec.Name, netip.Addr{}, netip.Addr{})
 		if problem != "" && !n.Spec.Ingress {
 			problems = append(problems, fmt.Sprintf("service %s: %s", svc.Spec.Name, problem))
 			continue

@@ -1,11 +1,14 @@
 package address_test
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control/reconcile/address"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
 )
@@ -61,5 +64,45 @@ func TestAServiceWithoutAVIPAsksAgain(t *testing.T) {
 
 	if _, _, again := s.Plan(address.Planner{}); !again.After(s.Now) {
 		t.Errorf("got a new plan at %v, want a time after %v", again, s.Now)
+	}
+}
+
+// A proxy in another stack keeps the address that it has looked up at its start.
+func TestAServiceThatIsCreatedAgainGetsItsFormerVIP(t *testing.T) {
+	for name, isNodeBack := range map[string]bool{"all nodes drop the address": true, "a node lags": false} {
+		t.Run(name, func(t *testing.T) {
+			s := plantest.New(t)
+			s.Node("n1")
+			putOverlay(s, "proxy", "10.1.0.0/24")
+			asBlog := func(v *cluster.Service) { v.Spec.Name, v.CreatedAt = "blog", s.Now }
+			listVIPs := func(id string) []swarm.EndpointVirtualIP {
+				s.Settle(address.Planner{})
+				return plantest.Get[*cluster.Service](s, id).Endpoint.VirtualIPs
+			}
+
+			s.Service("first", 1, onNetworks("proxy"), asBlog)
+			former := listVIPs("first")
+			_, err := s.Store.Update(t.Context(), func(tx *store.Tx) error {
+				tx.Write(store.Delete(plantest.Get[*cluster.Service](s, "first")))
+				return nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			s.Service("second", 1, onNetworks("proxy"), asBlog)
+			if got := listVIPs("second"); len(got) > 0 {
+				t.Fatalf("while a node may route to %v: got %v, want no VIP yet", former, got)
+			}
+
+			if isNodeBack {
+				s.AppliedVersions["n1"] = s.Store.Index()
+			} else {
+				s.Now = s.Now.Add(time.Minute)
+			}
+			if got := listVIPs("second"); len(got) != 1 || slices.Equal(got, former) != isNodeBack {
+				t.Errorf("got %v after %v, want the same VIP: %t", got, former, isNodeBack)
+			}
+		})
 	}
 }

@@ -192,10 +192,10 @@ func (p *pool) allocateExact(a netip.Addr) (problem string, freeSoon bool) {
 	return "", false
 }
 
-// allocateFor allocates any address. The search starts at a hash of the owner's ID, which makes collisions rare and
-// avoids reusing an address that was just freed.
-func (p *pool) allocateFor(ownerID string) (a netip.Addr, ok bool) {
+// firstChoice returns the offset at which the search for an owner's address starts. A hash makes collisions rare, and
+// avoids giving an address that was just freed to another owner.
+func (p *pool) firstChoice(owner string) uint32 {
 	h := fnv.New32a()
-	h.Write([]byte(ownerID)) // a hash.Hash never fails
-	return p.allocateFrom(h.Sum32())
+	h.Write([]byte(owner)) // a hash.Hash never fails
+	return h.Sum32() % p.size
 }
