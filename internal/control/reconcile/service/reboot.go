@@ -45,7 +45,8 @@ func (b *planBuilder) awaitsDependencies(s *slot) bool {
 
 	// A node reports its ended tasks one by one. Until it has prepared this one, a dependency may only seem to run.
 	isPrepared := cur.Status.State == swarm.TaskStateReady
-	if isPrepared && !slices.ContainsFunc(depends.ListNeeds(b.snap, b.svc), b.isOnItsWay) {
+	isAwaited := func(n depends.Need) bool { return b.isOnItsWay(n, cur.CreatedAt) }
+	if isPrepared && !slices.ContainsFunc(depends.ListNeeds(b.snap, b.svc), isAwaited) {
 		return false
 	}
 
@@ -53,13 +54,18 @@ func (b *planBuilder) awaitsDependencies(s *slot) bool {
 	return true
 }
 
-// isOnItsWay reports whether a dependency does not meet its condition, and has a task that is about to.
-func (b *planBuilder) isOnItsWay(n depends.Need) bool {
+// isOnItsWay reports whether a dependency does not meet its condition, and has a task that is about to. One
+// that has crashed since the reboot may do so for ever.
+func (b *planBuilder) isOnItsWay(n depends.Need, rebootedAt time.Time) bool {
 	if n.Condition == cluster.ServiceCompleted || depends.Satisfies(b.snap, n.Service, n.Condition, false) {
 		return false
 	}
 
-	return slices.ContainsFunc(slices.Collect(b.snap.TasksByService(n.Service.ID)), func(t *cluster.Task) bool {
+	tasks := slices.Collect(b.snap.TasksByService(n.Service.ID))
+	hasCrashed := func(t *cluster.Task) bool {
+		return t.Status.State == swarm.TaskStateFailed && t.EndedAt.After(rebootedAt)
+	}
+	return !slices.ContainsFunc(tasks, hasCrashed) && slices.ContainsFunc(tasks, func(t *cluster.Task) bool {
 		findsNoNode := t.Status.State == swarm.TaskStatePending && t.Status.Err != ""
 		return t.WantsToRun() && t.Status.State != swarm.TaskStateRunning && !findsNoNode
 	})

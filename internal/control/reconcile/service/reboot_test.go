@@ -20,13 +20,15 @@ func TestAfterARebootATaskWaitsForItsDependency(t *testing.T) {
 	report := func(s *plantest.Swarm, name string, state swarm.TaskState, message string) {
 		s.Now = s.Now.Add(time.Second)
 		plantest.Change(s, findWanted(s, name).ID, func(t *cluster.Task) {
-			t.NodeID, t.Status.State, t.Status.Message = "n1", state, message
+			t.NodeID = "n1"
+			t.SetStatus(swarm.TaskStatus{State: state, Message: message}, s.Now)
 		})
 		s.Settle(service.Planner{})
 	}
 
 	for name, endWait := range map[string]func(*plantest.Swarm){
 		"it gets healthy": func(s *plantest.Swarm) { report(s, "db", swarm.TaskStateRunning, "") },
+		"it crashes":      func(s *plantest.Swarm) { report(s, "db", swarm.TaskStateFailed, "") },
 		"it never does":   func(s *plantest.Swarm) { s.Now = s.Now.Add(time.Hour); s.Settle(service.Planner{}) },
 	} {
 		t.Run(name, func(t *testing.T) {
