@@ -134,6 +134,7 @@ func (m *monitor) check(ctx context.Context, t *cluster.Task) (stopReason string
 	isStarting := cluster.StateBefore(r.state(), swarm.TaskStateRunning)
 	t = r.readSockets(t, m.info)
 	r.freeListings(t)
+	r.noteFirstConnection(ctx, t) // after the sockets, because a program migrates before it listens
 
 	// Most programs are about to listen at this point, and should not get a connection that nobody has asked for.
 	lacksPort := t.CheckPorts(awaitedPorts(t)) != nil || checkExpectedPorts(t) != nil

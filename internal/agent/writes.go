@@ -281,6 +281,21 @@ func (r *runner) reportFinalWrites(ctx context.Context, hasExited bool) {
 	r.reportWrites(writes)
 }
 
+// noteFirstConnection sets [cluster.Startup.MayHaveConnected], if the managers want to know.
+func (r *runner) noteFirstConnection(ctx context.Context, t *cluster.Task) {
+	if t.Readiness == nil || !t.Readiness.ReportsWrites || r.currentDiagnosis().startup.MayHaveConnected {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+
+	contacts, err := r.agent.cfg.Engine.Contacts(ctx, r.containerID)
+	if !errors.Is(err, context.Canceled) {
+		r.updateStartup(func(s *cluster.Startup) { s.MayHaveConnected = err != nil || contacts.Opened > 0 })
+	}
+}
+
 // answerScanRequest scans the volumes of a running container once for each [cluster.WriteCheck].
 func (m *monitor) answerScanRequest(ctx context.Context, t *cluster.Task) {
 	isAsked := t.Readiness != nil && t.Readiness.ScansNow

@@ -65,6 +65,24 @@ func TestACrashedWorkerReportsThatItHasConnected(t *testing.T) {
 	})
 }
 
+func TestANewTaskReportsItsFirstConnectionWhileItRuns(t *testing.T) {
+	for _, isConnected := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f, task := newReleaseFixture(t)
+			if isConnected {
+				f.customEngine = connectedEngine{f.eng}
+			}
+			f.startAgent()
+			f.createTasks(task)
+
+			f.waitForState("a", swarm.TaskStateRunning)
+			if got := f.task("a").Startup.MayHaveConnected; got != isConnected {
+				t.Errorf("got MayHaveConnected=%t, want %t", got, isConnected)
+			}
+		})
+	}
+}
+
 // mountingEngine has containers with the given mount.
 type mountingEngine struct {
 	*fakeEngine

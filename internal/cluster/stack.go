@@ -265,7 +265,7 @@ type Outcome struct {
 	// WentBack means that the services which it had changed have their earlier specs again, but for those in Stayed.
 	WentBack bool     `json:",omitempty"`
 	Stayed   []string `json:",omitempty"`
-	// Working names those of Stayed that have kept the new version because it works, and the data has moved on.
+	// Working names those of Stayed that have kept the new version because it works, and the data may have moved on.
 	Working []string `json:",omitempty"`
 	// ChangedFiles holds some of the files that the services in Stayed have changed in their volumes.
 	ChangedFiles []string `json:",omitempty"`

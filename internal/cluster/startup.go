@@ -42,6 +42,9 @@ type Startup struct {
 	// IsSettling means that the task runs, has answered nobody, and still uses the CPU for its start, so it
 	// may yet crash.
 	IsSettling bool `json:",omitempty"`
+	// MayHaveConnected means that the task has opened a TCP connection, over which it may have migrated a database, or
+	// that its node cannot tell. A node looks only if [Readiness.ReportsWrites] is set.
+	MayHaveConnected bool `json:",omitempty"`
 	// HasMissedPorts means that the node has waited in vain for at least one of the [Task.ExpectedPorts].
 	HasMissedPorts bool `json:",omitempty"`
 }

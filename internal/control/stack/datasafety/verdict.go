@@ -151,15 +151,10 @@ func ListOtherData(before, after *swarm.ServiceSpec) []string {
 	})
 }
 
-// NeedsEvidence reports whether a task runs a changed program or a migration in a revision that has not gone live, and
-// may reach data. Its node must then report its writes. stack may be nil.
+// NeedsEvidence reports whether a task runs a changed program or a migration in a revision that has not gone live.
+// Its node must then report its writes and connections. stack may be nil.
 func NeedsEvidence(stack *cluster.Stack, s *cluster.Service, t *cluster.Task) bool {
 	if stack == nil || stack.Rollout == nil || !cluster.IsComposeMode(s.Spec.Labels) {
-		return false
-	}
-
-	// Without a checkpoint, nothing could take back what a task does to the data of other services.
-	if stack.Rollout.Checkpoint == nil && !cluster.WritesData(&t.Spec) {
 		return false
 	}
 

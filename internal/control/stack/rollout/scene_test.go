@@ -124,6 +124,11 @@ func (s *scene) do(command string) (err error) {
 		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) { t.Startup.IsIdle = true })
 	case "serves":
 		err = s.changeTask(args[0], swarm.TaskStateRunning, func(t *cluster.Task) { t.Sockets = parseSockets(args[1:]) })
+	case "starts-connected":
+		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
+			t.Startup.MayHaveConnected = true
+			t.SetStatus(swarm.TaskStatus{State: swarm.TaskStateRunning}, s.Store.Now())
+		})
 	case "connected":
 		err = s.changeTask(args[0], swarm.TaskStateStarting, func(t *cluster.Task) {
 			t.Startup.IsOnlyConnected, t.Sockets = true, parseSockets(args[1:])

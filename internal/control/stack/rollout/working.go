@@ -57,14 +57,15 @@ func (v *View) listWorking(t *Failure) (names []string) {
 }
 
 // listMayStay returns the changed services that have not failed. reasons holds those of them that must not go back if
-// they work: a service on other data and, after a migration, a server with new code. The rest then stay with them,
-// because a revision's services are known to work only together.
+// they work: a service on other data, and a server with new code if the revision or that server may have migrated. The
+// rest then stay with them, because a revision's services are known to work only together.
 func (v *View) listMayStay(t *Failure) (sound, reasons []*cluster.ServiceChange) {
 	if !t.GoesBack {
 		return nil, nil
 	}
 
-	failed, hasMigrated := v.changes[t.Service], len(v.ListMigrated()) > 0 && !v.hasBrokenRunningRoute()
+	failed, hasMigrated := v.changes[t.Service], len(v.ListMigrated()) > 0
+	mayHaveConnected := func(t *cluster.Task) bool { return t.Startup.MayHaveConnected }
 	for _, c := range v.rollout.Changes {
 		if c == failed || !v.hasNotFailed(c) {
 			continue
@@ -76,8 +77,11 @@ func (v *View) listMayStay(t *Failure) (sound, reasons []*cluster.ServiceChange)
 			continue
 		}
 
+		// Many programs migrate at their start. But if an unchanged service has failed, the new code is the cause.
+		mayHaveMigrated := hasMigrated || (failed != nil && slices.ContainsFunc(v.tasksOf(c.Name), mayHaveConnected))
+
 		sound = append(sound, c)
-		if hasOtherData || (hasMigrated && v.isServerWithNewCode(c)) {
+		if hasOtherData || (mayHaveMigrated && v.isServerWithNewCode(c) && !v.hasBrokenRunningRoute()) {
 			reasons = append(reasons, c)
 		}
 	}

@@ -195,7 +195,7 @@ func describeChangedData(o cluster.Outcome) (lines []string) {
 	held := slices.DeleteFunc(slices.Clone(o.Stayed), isWorking)
 	lines = appendSentence(lines, held, "stays", "stay", fmt.Sprintf("at revision %d, because %s", o.Number, why))
 	lines = appendSentence(lines, o.Working, "stays", "stay",
-		fmt.Sprintf("at revision %d, because that version works, and the data has moved on", o.Number))
+		fmt.Sprintf("at revision %d, because that version works, and the data may have moved on", o.Number))
 
 	// A node does not see who has changed a file.
 	if len(o.ChangedFiles) > 0 {

@@ -179,7 +179,7 @@ func TestAdviceOffersTheCodeAloneIfAnotherServiceMayHaveWritten(t *testing.T) {
 
 func TestAdviceTakesNoWorkingSiteBack(t *testing.T) {
 	const stays = "Revision 4 could not be rolled back completely. " +
-		"web stays at revision 4, because that version works, and the data has moved on. "
+		"web stays at revision 4, because that version works, and the data may have moved on. "
 	const back = "To return to revision 3 anyway: shoal stack rollback shop"
 	const migrated = "The data stays migrated: no rollback undoes the migration of web. "
 
