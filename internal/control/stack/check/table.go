@@ -20,7 +20,7 @@ const (
 	KeptObject        shoalapi.FindingCode = "kept-object"        // a removal keeps a secret, a config or variables
 	KeptRestrictions  shoalapi.FindingCode = "kept-restrictions"  // a later deploy keeps something closed
 	KeptVolumes       shoalapi.FindingCode = "kept-volumes"       // a removal keeps the stack's data
-	LostRevisions     shoalapi.FindingCode = "lost-revisions"     // a removal deletes the stored Compose files
+	LostRevisions     shoalapi.FindingCode = "lost-revisions"     // a removal deletes files that no deploy brings back
 	UnreachableVolume shoalapi.FindingCode = "unreachable-volume" // a removal cannot delete a volume now
 	DownNode          shoalapi.FindingCode = "down-node"          // a node that is down keeps a removed stack's volumes
 )

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -137,6 +138,16 @@ func (p *planner) describeRemains() {
 	if len(p.Revisions) > 0 && len(p.Revisions[0].Content.Files) > 0 && p.request.Removal.Folder == nil {
 		p.find(check.LostRevisions, shoalapi.Remedy{Text: "Save a copy first if you have no other."},
 			"The stack's history is deleted, with its Compose files.")
+	}
+	for _, s := range p.graph.services {
+		// Version 0.7.0 gave each task such a copy, and only a deploy takes its writes into a lasting folder.
+		mounts := cmp.Or(s.Spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts
+		for _, m := range mounts {
+			if m.Type == mount.TypeImage && !m.ReadOnly && cluster.IsFromFolder(p.Stack, m) {
+				p.find(check.LostRevisions, shoalapi.Remedy{Text: "To keep it, deploy the stack once first."},
+					"What %s has written to %s is deleted.", s.Spec.Name, m.Target)
+			}
+		}
 	}
 	if stored := p.Snap.VariablesForDeploy(p.Stack); len(stored.Variables)+len(stored.Secrets) > 0 {
 		remove := shoalapi.Remedy{Action: shoalapi.ActionRemoveVariables, Targets: []string{p.Stack}}

@@ -58,6 +58,9 @@ func (registries) DeclaredVolumes(context.Context, string, *registry.AuthConfig)
 	return nil, nil
 }
 
+// filesImage is the ID of the stack's uploaded files.
+var filesImage = "sha256:" + strings.Repeat("0", 64)
+
 func newScene(t *testing.T) *scene {
 	c, workers := controltest.NewWorkers(t, registries{})
 	s := &scene{Workers: workers, control: c, stacks: stack.New(c), volumes: map[string][]string{}}
@@ -67,6 +70,14 @@ func newScene(t *testing.T) *scene {
 		t.Fatal(err)
 	}
 	m.ListVolumes = s.listVolumes
+
+	_, err = m.Store.Update(t.Context(), func(tx *store.Tx) error {
+		tx.Write(store.Create(&cluster.Image{ID: filesImage, Stack: "s"}))
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	return s
 }
 
@@ -194,6 +205,9 @@ func newSpec(words []string) (spec swarm.ServiceSpec) {
 		case "volume":
 			container.Mounts = []mount.Mount{{Type: mount.TypeVolume, Source: "s_data", Target: "/data"}}
 			container.Mounts[0].VolumeOptions = &mount.VolumeOptions{Labels: map[string]string{cluster.LabelStack: "s"}}
+		case "writable-copy":
+			image := cluster.StackImageName("s", "files") + "@" + filesImage
+			container.Mounts = []mount.Mount{{Type: mount.TypeImage, Source: image, Target: "/app"}}
 		case "secret":
 			file := &swarm.SecretReferenceFileTarget{Name: "key", UID: "0", GID: "0"}
 			container.Secrets = []*swarm.SecretReference{{SecretName: "s_key", File: file}}
