@@ -117,7 +117,7 @@ func (h *Report) describeService(
 	for _, r := range revisions {
 		if known.Deployed != nil && r.hasKeptRestrictionsOf(name) {
 			closed := cluster.CloneSpec(known.Deployed)
-			exposure.KeepPortsClosed(closed, r.specs)
+			exposure.KeepStackClosed(closed, r.specs)
 			known.Leftovers = append(known.Leftovers, *closed)
 			known.KeptRestrictions = true
 		}

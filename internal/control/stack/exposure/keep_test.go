@@ -82,6 +82,27 @@ func TestAutomaticRollbackOpensNothing(t *testing.T) {
 	}
 }
 
+func TestAutomaticRollbackWidensNoMovedMiddleware(t *testing.T) {
+	const (
+		office = " traefik.http.middlewares.office.ipallowlist.sourcerange="
+		lab    = " traefik.http.middlewares.lab.ipallowlist.sourcerange=::9"
+	)
+
+	for _, c := range []struct{ name, back, own, other, want string }{
+		{"moved and narrowed", office + "::1,::2", "", office + "::1" + lab, office + "::1"},
+		{"moved and widened", office + "::1", "", office + "::1,::2", office + "::1"},
+		{"each has its own", office + "::1", office + "::1", office + "::2", office + "::1"},
+	} {
+		got, want := specOfWords(c.back), specOfWords(c.want)
+		current := map[string]swarm.ServiceSpec{got.Name: *specOfWords(c.own), "other": *specOfWords(c.other)}
+
+		kept := KeepStackClosed(got, current)
+		if !reflect.DeepEqual(got, want) || (len(kept) > 0) != (c.want != c.back) {
+			t.Errorf("%s: got %v and the names %q, want %s", c.name, got.Labels, kept, c.want)
+		}
+	}
+}
+
 func TestPortClosedByHandLosesItsAllowlist(t *testing.T) {
 	const both = "80:80 81:81 shoal.publish.from.80=private shoal.publish.from.81=private"
 	got, want := specOfWords(both), specOfWords("80:80 shoal.publish.from.80=private")

@@ -73,3 +73,22 @@ func keepMiddlewares(back, current *swarm.ServiceSpec) (kept []string) {
 	}
 	return kept
 }
+
+// keepMovedMiddlewares is [keepMiddlewares] for the middlewares of back that its service's current spec, own, has
+// handed over to another service.
+func keepMovedMiddlewares(back *swarm.ServiceSpec, own, other swarm.ServiceSpec) (kept []string) {
+	isMoved := map[string]bool{}
+	for key := range back.Labels {
+		isMoved[labels.MiddlewareOf(key)] = true
+	}
+	for key := range own.Labels {
+		delete(isMoved, labels.MiddlewareOf(key))
+	}
+
+	other.Labels = maps.Clone(other.Labels)
+	maps.DeleteFunc(other.Labels, func(key, _ string) bool {
+		name := labels.MiddlewareOf(key)
+		return name != "" && !isMoved[name]
+	})
+	return keepMiddlewares(back, &other)
+}

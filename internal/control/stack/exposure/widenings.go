@@ -216,16 +216,18 @@ func findReplacedPorts(now, then *view) (found []Widening) {
 	return found
 }
 
-// KeepPortsClosed changes back, a spec to which an automatic rollback returns, so that it publishes no port that the
-// stack's current specs have removed or narrowed. A port that has only moved, or that a route has replaced, returns. It
-// returns the names of what it has kept.
-func KeepPortsClosed(back *swarm.ServiceSpec, current map[string]swarm.ServiceSpec) (kept []string) {
+// KeepStackClosed changes back, a spec to which an automatic rollback returns, so that it publishes no port that the
+// stack's current specs have removed or narrowed, and widens no middleware that has moved to one of them. A port that
+// has only moved, or that a route has replaced, returns. It returns the names of what it has kept.
+func KeepStackClosed(back *swarm.ServiceSpec, current map[string]swarm.ServiceSpec) (kept []string) {
+	own, exists := current[back.Name]
+
 	var published []ports
 	for _, name := range slices.Sorted(maps.Keys(current)) {
 		published = append(published, listPorts(new(current[name]))...)
+		kept = append(kept, keepMovedMiddlewares(back, own, current[name])...)
 	}
 
-	own, exists := current[back.Name]
 	hasNewRoute := exists && len(ListRoutes(own)) > 0 && len(ListRoutes(*back)) == 0
 	for _, p := range listPorts(back) {
 		successors := slices.DeleteFunc(slices.Clone(published), func(other ports) bool {

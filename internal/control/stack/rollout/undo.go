@@ -71,14 +71,14 @@ func (v *View) Undo(t *Failure) UndoPlan {
 		plan = v.planUndo(t, bound)
 	}
 
-	v.keepPortsClosed(&plan)
+	v.keepStackClosed(&plan)
 	v.bringFilesBack(t, &plan)
 	return plan
 }
 
-// keepPortsClosed takes the ports out of an undo that the failed revision has removed, and keeps those narrow that it
-// has narrowed under another service's name.
-func (v *View) keepPortsClosed(plan *UndoPlan) {
+// keepStackClosed takes the ports out of an undo that the failed revision has removed, and keeps the ports and
+// middlewares narrow that it has narrowed under another service's name.
+func (v *View) keepStackClosed(plan *UndoPlan) {
 	current := Specs{}
 	for name, s := range v.services {
 		inForce, _ := s.InForce()
@@ -91,7 +91,7 @@ func (v *View) keepPortsClosed(plan *UndoPlan) {
 		}
 
 		c.Spec = cluster.CloneSpec(c.Spec) // that of a pruned service belongs to the rollout's record
-		for _, restriction := range exposure.KeepPortsClosed(c.Spec, current) {
+		for _, restriction := range exposure.KeepStackClosed(c.Spec, current) {
 			if kept := restriction + " of " + c.Name; !slices.Contains(plan.KeptRestrictions, kept) {
 				plan.KeptRestrictions = append(plan.KeptRestrictions, kept)
 			}
