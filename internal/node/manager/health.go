@@ -227,6 +227,10 @@ func assessHealth(
 		m := &h.Managers[i]
 		m.Leader = m.ID == h.Leader
 		h.Reasons = append(h.Reasons, managerProblems(m)...)
+		if r := reports[i]; r != nil && m.Voter && h.Leader != "" && r.Leader != h.Leader {
+			h.Tolerance = max(0, h.Tolerance-1) // it answers, but takes no part in Raft
+			h.Reasons = append(h.Reasons, "manager "+m.Hostname+" does not hear the leader, which tries "+m.Addr)
+		}
 		if problem := reports[i].describeDisk(); problem != "" {
 			h.Reasons = append(h.Reasons, "manager "+m.Hostname+" "+problem)
 		}
