@@ -33,7 +33,7 @@ func newTunnelEnds(a, b string) tunnelEnds { return tunnelEnds{min(a, b), max(a,
 // rounds in a row, so a node that is restarting or a short outage is not reported.
 type tunnelWatcher struct {
 	store *store.Store
-	check func(context.Context, []tunnelcheck.Pair) []shoalapi.Tunnel
+	check func(ctx context.Context, pairs []tunnelcheck.Pair, wireGuard bool) []shoalapi.Tunnel
 
 	rounds int
 	// nodes holds the nodes that could take part in the last round, by ID.
@@ -44,11 +44,7 @@ type tunnelWatcher struct {
 
 // watchTunnels is the leader's job that tests the tunnels between nodes.
 func (m *Manager) watchTunnels(ctx context.Context) {
-	check := func(ctx context.Context, pairs []tunnelcheck.Pair) []shoalapi.Tunnel {
-		return m.checkTunnelPairs(ctx, pairs, false)
-	}
-
-	w := &tunnelWatcher{store: m.store, check: check}
+	w := &tunnelWatcher{store: m.store, check: m.checkTunnelPairs}
 	for m.cfg.HasTunnels && wait.Sleep(ctx, wait.UntilTick(time.Now(), tunnelRoundInterval)) == nil {
 		if err := w.runRound(ctx); err != nil && ctx.Err() == nil {
 			m.log.Warn("cannot record the state of the tunnels", "error", err)
@@ -71,7 +67,7 @@ func (w *tunnelWatcher) runRound(ctx context.Context) error {
 
 	suspects := map[tunnelEnds]bool{}
 	faults := map[tunnelEnds]string{} // "" for a tunnel that works
-	for i, t := range w.check(ctx, pairs) {
+	for i, t := range w.checkBothKinds(ctx, snap, pairs) {
 		switch ends := tunnels[i]; t.Status {
 		case shoalapi.TunnelUntested:
 		case shoalapi.TunnelBroken:
@@ -90,6 +86,30 @@ func (w *tunnelWatcher) runRound(ctx context.Context) error {
 		return nil
 	})
 	return err
+}
+
+// checkBothKinds returns the verdict on each pair's tunnel of the routing mesh, unless their WireGuard tunnel is broken.
+// An encrypted network uses that one, on another port. Nodes that share no such network leave it untested.
+func (w *tunnelWatcher) checkBothKinds(
+	ctx context.Context, snap *store.Snapshot, pairs []tunnelcheck.Pair,
+) []shoalapi.Tunnel {
+	tunnels, hasEncrypted := w.check(ctx, pairs, false), false
+	for n := range store.List[*cluster.Network](snap) {
+		if n.Spec.Ingress && n.Encrypted() {
+			return tunnels
+		}
+		hasEncrypted = hasEncrypted || n.Encrypted()
+	}
+	if !hasEncrypted {
+		return tunnels
+	}
+
+	for i, t := range w.check(ctx, pairs, true) {
+		if t.Status == shoalapi.TunnelBroken && tunnels[i].Status != shoalapi.TunnelBroken {
+			tunnels[i] = t
+		}
+	}
+	return tunnels
 }
 
 func describeTunnelFault(t shoalapi.Tunnel) string {

@@ -24,6 +24,8 @@ type tunnelScene struct {
 	faulty  string
 	status  shoalapi.TunnelStatus // of the faulty node's tunnels
 	tested  []string
+
+	failsWireGuard bool // instead of the routing mesh
 }
 
 func newTunnelScene(t *testing.T, nodes int) *tunnelScene {
@@ -43,10 +45,10 @@ func (s *tunnelScene) join(id string) {
 	s.Node(id, func(n *cluster.Node) { n.DataPathAddr = netip.MustParseAddr("192.0.2.1") })
 }
 
-func (s *tunnelScene) check(_ context.Context, pairs []tunnelcheck.Pair) (tunnels []shoalapi.Tunnel) {
+func (s *tunnelScene) check(_ context.Context, pairs []tunnelcheck.Pair, wireGuard bool) (tunnels []shoalapi.Tunnel) {
 	for _, p := range pairs {
 		t := shoalapi.Tunnel{Status: shoalapi.TunnelOK, Found: p.From.ID + "-" + p.To.ID}
-		if p.From.ID == s.faulty || p.To.ID == s.faulty {
+		if (p.From.ID == s.faulty || p.To.ID == s.faulty) && wireGuard == s.failsWireGuard {
 			t.Status = s.status
 		}
 		tunnels, s.tested = append(tunnels, t), append(s.tested, t.Found)
@@ -94,6 +96,23 @@ func TestBrokenTunnelsAreFoundAndCleared(t *testing.T) {
 		s.expectRound("")
 	}
 	s.expectRound("1-3")
+}
+
+func TestTheTunnelsOfAnEncryptedNetworkAreTestedToo(t *testing.T) {
+	s := newTunnelScene(t, 2)
+	s.faulty, s.status, s.failsWireGuard = "2", shoalapi.TunnelBroken, true
+	for s.watcher.rounds < tunnelSampleRounds+1 {
+		s.expectRound("")
+	}
+
+	n := &cluster.Network{}
+	n.ID, n.Spec.Name = "secure", "secure"
+	n.Encrypt()
+	s.Put(n)
+	for s.watcher.rounds < 2*tunnelSampleRounds {
+		s.expectRound("")
+	}
+	s.expectRound("1-2")
 }
 
 func TestTheCostOfTestingTunnelsIsLimited(t *testing.T) {
