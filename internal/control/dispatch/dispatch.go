@@ -37,6 +37,9 @@ type Config struct {
 	WaitCurrent func(ctx context.Context) error
 	// ReadBarrier is like WaitCurrent, but fails unless a quorum confirms the leader. It may be nil on a sole manager.
 	ReadBarrier func(ctx context.Context) error
+	// NodeIsAhead, if set, is called before a node is admitted that has seen a later version of this epoch. It may
+	// begin a new epoch.
+	NodeIsAhead func(ctx context.Context, epoch, version uint64)
 	// DataPathPort is the UDP port of the tunnels.
 	DataPathPort uint16
 	// Managers returns the managers that agents may currently connect to.

@@ -215,6 +215,11 @@ func (s *Server) admitSession(ctx context.Context, node string, req *protocol.Se
 	}
 
 	// Versions are comparable only within an epoch.
+	own := s.cfg.Store.Snapshot()
+	if epochOf(own) == req.Epoch && own.Index() < req.Version && s.cfg.NodeIsAhead != nil {
+		s.cfg.NodeIsAhead(catchUpCtx, req.Epoch, req.Version)
+	}
+
 	epoch := epochOf(s.cfg.Store.Snapshot())
 	switch {
 	case epoch < req.Epoch:

@@ -179,6 +179,7 @@ type Manager struct {
 	runner   atomic.Pointer[reconcile.Runner]  // nil unless this manager leads
 	canaries atomic.Pointer[canaryscore.Board] // nil unless this manager leads
 	synced   atomic.Bool                       // a read barrier has succeeded since Open
+	rewound  atomic.Bool                       // acceptRewind has begun an epoch since Open
 	migrator *migrator
 	outage   atomic.Pointer[cluster.AlertInfo] // see [Manager.reportOutage]
 
@@ -252,6 +253,7 @@ func Open(cfg Config) (*Manager, error) {
 		IsCrowded:    func() bool { return m.server.IsCrowded() },
 		WaitCurrent:  m.sessionBarrier,
 		ReadBarrier:  m.readBarrier,
+		NodeIsAhead:  m.acceptRewind,
 		FetchSecret:  secretdriver.New(secretdriver.DefaultSocketDir, secretdriver.DefaultSpecDirs()).FetchSecret,
 		Log:          cfg.Log,
 	})

@@ -193,6 +193,27 @@ func setManagerRecord(node *cluster.Node, cfg *Config) error {
 	return nil
 }
 
+// acceptRewind starts a new epoch if the only manager lacks a version that a node has seen, because its folder was put
+// back from a snapshot. The node would otherwise stay away until the log has grown past that version. With other
+// managers the epoch must not change, since they would count as superseded.
+func (m *Manager) acceptRewind(ctx context.Context, epoch, version uint64) {
+	if servers, _ := m.raft.Servers(); len(servers) != 1 || m.rewound.Load() || m.readBarrier(ctx) != nil {
+		return
+	}
+
+	isRewound := false
+	_, err := m.store.Update(ctx, func(tx *store.Tx) error {
+		if isRewound = tx.Swarm().Epoch == epoch && tx.Index() < version; !isRewound {
+			return nil
+		}
+		return beginEpoch(tx, m.cfg.NodeID)
+	})
+	if isRewound && err == nil { // the node tries again after an error
+		m.rewound.Store(true)
+		m.log.Warn("the cluster state is older than what a node has seen: the swarm goes on from it in a new epoch")
+	}
+}
+
 // beginEpoch starts a new epoch and demotes all managers except the survivor. They keep their records, and their
 // tasks until they are marked down. Managers that return become workers; the user removes the rest.
 func beginEpoch(tx *store.Tx, survivorID string) error {

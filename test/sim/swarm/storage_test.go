@@ -5,6 +5,7 @@ package swarm
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -64,6 +65,42 @@ func TestALostLogIsNamedAtTheStart(t *testing.T) {
 				h.start()
 				w.mustSettle(t)
 			}
+		}
+	})
+}
+
+// The manual's repair of the only manager puts its folder back from a snapshot, which lacks what the workers have seen.
+func TestWorkersReturnToAManagerFromASnapshot(t *testing.T) {
+	runScenario(t, 1, 2, func(t *testing.T, w *world) {
+		w.createService(t, "web", 3)
+		w.mustSettle(t)
+
+		h, before := w.hosts[0], w.containers()
+		folder := filepath.Join(h.disk, "swarm")
+		h.stop()
+		if err := copyTree(folder, folder+".kept"); err != nil {
+			t.Fatal(err)
+		}
+
+		h.start()
+		for i := range 100 {
+			w.createService(t, fmt.Sprint("idle", i), 0)
+		}
+		w.createService(t, "later", 3)
+		w.mustSettle(t)
+
+		h.stop()
+		w.mu.Lock()
+		h.superseded = true // its log diverges from here on
+		w.mu.Unlock()
+		if err := errors.Join(os.RemoveAll(folder), os.Rename(folder+".kept", folder)); err != nil {
+			t.Fatal(err)
+		}
+
+		h.start()
+		advanceTime(time.Minute)
+		if after := w.containers(); !maps.Equal(before, after) {
+			t.Errorf("got the tasks %v, want those of the snapshot, %v", after, before)
 		}
 	})
 }
