@@ -234,7 +234,7 @@ var Allowed = []*Allowance{
 	{
 		Topic:       "A single replica returns to a former node, after a restore by hand",
 		Docker:      "The task finds what it had left there",
-		Shoal:       "The task has the restored data. The earlier data stays as `NAME@NUMBER`",
+		Shoal:       "The task finds only the restored data, if it had taken its own along",
 		InSwarm:     true,
 		allows:      allowLastingRestore,
 		endsHistory: true,

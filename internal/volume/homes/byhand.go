@@ -11,34 +11,92 @@ import (
 // A person's own act wins: data that was put on a node by hand is used or left alone, and a volume that was removed
 // does not come back from another node.
 
-// FindNamedNode returns the only node that the constraints of the group's services leave, or nil. If a person has also
-// filled the volumes there, the tasks use those, as in Swarm. In the mode "compose" a constraint moves the data, so
-// only `volume adopt` says that such files are meant to replace it.
-func (g *Group) FindNamedNode() *cluster.Node {
-	isComposeMode := func(svc *cluster.Service) bool { return cluster.IsComposeMode(svc.Spec.Labels) }
-	if slices.ContainsFunc(g.services, isComposeMode) {
-		return nil
+// leavesBehind reports whether a service's constraints send its tasks away from a volume that stays as it is: the
+// service only visits the volume, or the node that they name has the service's own volume of that name.
+func leavesBehind(snap *store.Snapshot, svc *cluster.Service, v *cluster.Volume) bool {
+	if endsVisit(snap, svc, v) {
+		return true
 	}
 
-	hasConstraints := slices.ContainsFunc(g.services, func(svc *cluster.Service) bool {
-		p := svc.Spec.TaskTemplate.Placement
-		return p != nil && len(p.Constraints) > 0
-	})
-
-	var suitable []*cluster.Node
-	for n := range store.List[*cluster.Node](g.homes.snap) {
-		if !slices.ContainsFunc(g.services, func(svc *cluster.Service) bool { return !Suits(n, svc) }) {
-			suitable = append(suitable, n)
-		}
+	n := FindNamedNode(snap, svc, v)
+	if n == nil {
+		return false
 	}
 
-	if !hasConstraints || len(suitable) != 1 || suitable[0].ID == g.Home() {
-		return nil
-	}
-	return suitable[0]
+	// A foreign volume may be an empty one that a backup job has left there.
+	own, exists := snap.VolumeAt(n.ID, v.Name)
+	return exists && !own.HomeReport().Missing && !isForeign(own, svc)
 }
 
-// MayAdopt reports whether a move of [cluster.SourceTarget] may replace the volume's data. It may not while replicas
+// endsVisit reports whether a service's constraints exclude the home of a volume that is not the service's to move.
+func endsVisit(snap *store.Snapshot, svc *cluster.Service, v *cluster.Volume) bool {
+	return excludesNode(snap, svc, v.Home) && !claims(snap, svc, v)
+}
+
+// claims reports whether a volume follows a service's constraints. A stack claims what it has used first or writes to.
+// Any other service claims what it has written to itself, which leaves out a removed service of the same name.
+func claims(snap *store.Snapshot, svc *cluster.Service, v *cluster.Volume) bool {
+	if len(v.Owners) == 0 {
+		return true
+	}
+
+	stack := svc.Spec.Labels[cluster.LabelStack]
+	if stack == "" {
+		return slices.ContainsFunc(v.Users, func(u cluster.VolumeUser) bool {
+			return u.Service == svc.Spec.Name && !u.At.Before(svc.CreatedAt) && writesTo(NextTask(svc, u.Slot), v.Name)
+		})
+	}
+
+	isWriter := func(s *cluster.Service) bool {
+		writesInSlot := func(u cluster.VolumeUser) bool { return writesTo(NextTask(s, u.Slot), v.Name) }
+		return writesTo(NextTask(s, 1), v.Name) || slices.ContainsFunc(v.Users, writesInSlot)
+	}
+	return v.Owners[0] == cluster.StackOwner(stack) || slices.ContainsFunc(snap.StackServices(stack), isWriter)
+}
+
+// excludesNode reports whether one of a service's constraints rules out a node. Only the ID and the hostname of a
+// removed node are known, and its removal alone must not send a task to another volume.
+func excludesNode(snap *store.Snapshot, svc *cluster.Service, nodeID string) bool {
+	placement := svc.Spec.TaskTemplate.Placement
+	if placement == nil {
+		return false
+	}
+
+	n, isMember := snap.Node(nodeID)
+	if !isMember {
+		n = &cluster.Node{}
+		n.ID, n.Description.Hostname = nodeID, Hostname(snap, nodeID)
+	}
+
+	return slices.ContainsFunc(placement.Constraints, func(expr string) bool {
+		c, err := cluster.ParseConstraint(expr)
+		isKnown := isMember || c.Key == "node.id" || (c.Key == "node.hostname" && n.Description.Hostname != nodeID)
+		return err == nil && isKnown && !c.Match(n)
+	})
+}
+
+// FindNamedNode returns the only node that a service's constraints allow, if they exclude a volume's home, or nil. The
+// tasks use that node's own volume if it has one, as in Swarm. In the mode "compose" and among companions a constraint
+// always moves the data, so only `volume adopt` says that such files are meant to replace it.
+func FindNamedNode(snap *store.Snapshot, svc *cluster.Service, v *cluster.Volume) (named *cluster.Node) {
+	alwaysMoves := cluster.IsComposeMode(svc.Spec.Labels) || svc.Spec.Labels[cluster.LabelTogether] != ""
+	if alwaysMoves || !excludesNode(snap, svc, v.Home) || !MayAdopt(snap, v) || snap.Swarm().IsRestoring() {
+		return nil
+	}
+
+	for n := range store.List[*cluster.Node](snap) {
+		if !Suits(n, svc) {
+			continue
+		}
+		if named != nil {
+			return nil
+		}
+		named = n
+	}
+	return named
+}
+
+// MayAdopt reports whether another node's files may take the place of the volume's data. They may not while replicas
 // are all that is left of a lost volume, since the next copy would overwrite them.
 func MayAdopt(snap *store.Snapshot, v *cluster.Volume) bool {
 	hasLastCopies := IsLost(snap, v) && len(Recoverable(v)) > 0

@@ -1,6 +1,7 @@
 package homes
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -9,6 +10,9 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
 )
+
+// ErrOccupied means that a node has a volume in use under the name of one that is to move there.
+var ErrOccupied = errors.New("has another volume")
 
 // Group holds volumes of one home that share tasks, directly or through each other, and so must stay together.
 type Group struct {
@@ -59,7 +63,7 @@ func (g *Group) Add(t *cluster.Task) {
 	}
 
 	for _, name := range names {
-		if v := g.homes.At(g.Home(), name); v != nil && HoldsData(v) {
+		if v := g.homes.At(g.Home(), name); v != nil && HoldsData(v) && !endsVisit(g.homes.snap, svc, v) {
 			g.addVolume(v)
 		}
 	}
@@ -165,7 +169,7 @@ func (g *Group) CheckVacancy(n *cluster.Node) error {
 			slices.Contains(g.homes.nodesInTransit(v.Name, v), n.ID) ||
 			slices.ContainsFunc(TasksWith(g.homes.snap, n.ID, v.Name), IsLive)
 		if taken && n.ID != v.Home {
-			return fmt.Errorf("%s has another volume named %s", name, v.Name)
+			return fmt.Errorf("%s %w named %s", name, ErrOccupied, v.Name)
 		}
 	}
 

@@ -191,7 +191,10 @@ func LeavingNames(snap *store.Snapshot, svc *cluster.Service, t *cluster.Task) [
 	}
 
 	needed := Names(NextTask(svc, t.Slot))
-	return slices.DeleteFunc(Names(t), func(name string) bool { return !slices.Contains(needed, name) })
+	return slices.DeleteFunc(Names(t), func(name string) bool {
+		v, isRecorded := snap.VolumeAt(t.NodeID, name)
+		return !slices.Contains(needed, name) || (isRecorded && leavesBehind(snap, svc, v))
+	})
 }
 
 // StaysForCopy reports whether a task that has to leave its node should run on until its data has been copied.
@@ -220,7 +223,7 @@ func Uses(snap *store.Snapshot, v *cluster.Volume) []*cluster.Task {
 	var tasks []*cluster.Task
 	for _, u := range v.Users {
 		svc, ok := snap.ServiceByName(u.Service)
-		if !ok || !svc.FollowsData(snap.Swarm()) {
+		if !ok || !svc.FollowsData(snap.Swarm()) || leavesBehind(snap, svc, v) {
 			continue
 		}
 

@@ -112,6 +112,10 @@ func (m *Map) chooseVolume(t *cluster.Task, name string, verdict *Verdict) {
 // its other volumes, or "".
 func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 	own := m.boundVolume(slotOf(t), name)
+	if own != nil && leavesBehind(m.snap, m.serviceOf(t), own) {
+		return nil // it gets what its new node has, and not a leftover from a third
+	}
+
 	free, taken := m.otherVolumes(t, name, own)
 	slices.SortStableFunc(free, func(a, b *cluster.Volume) int {
 		return cmp.Or(order.TrueFirst(a.Home == near, b.Home == near), b.UsedAt.Compare(a.UsedAt))
@@ -138,8 +142,10 @@ func (m *Map) candidates(t *cluster.Task, name, near string) []*cluster.Volume {
 // otherVolumes returns the service's volumes of that name that hold data, but for own. Those that another of its slots
 // needs are taken, and the rest are free.
 func (m *Map) otherVolumes(t *cluster.Task, name string, own *cluster.Volume) (free, taken []*cluster.Volume) {
+	svc := m.serviceOf(t)
 	for _, v := range m.byName[name] {
-		if v == own || !HoldsData(v) || !m.belongsTo(v, m.serviceOf(t)) || m.wouldReplaceRemoved(t, v) {
+		if v == own || !HoldsData(v) || !m.belongsTo(v, svc) || m.wouldReplaceRemoved(t, v) ||
+			leavesBehind(m.snap, svc, v) {
 			continue
 		}
 

@@ -34,8 +34,8 @@ func (a *assignment) checkObstacles(ctx context.Context) (isObstructed bool) {
 	}
 
 	move := a.orders.Moving
-	isFailover := move.Source == cluster.SourceCopy && !move.Requested
-	if isObstructed && (move.Source == cluster.SourceHome || isFailover) {
+	isUnasked := !move.Requested && (move.Source == cluster.SourceCopy || move.Source == cluster.SourceTarget)
+	if isObstructed && (move.Source == cluster.SourceHome || isUnasked) {
 		// The managers choose their next step by the report that has the error.
 		a.state.updateReport(func(report *cluster.VolumeReport) { report.IsObstructed = true })
 		a.failMove(ctx, fmt.Errorf("the target has other files in a volume %s", a.orders.Name))
@@ -44,12 +44,10 @@ func (a *assignment) checkObstacles(ctx context.Context) (isObstructed bool) {
 }
 
 // adoptLocalData does all steps of a move whose source is the target's own volume. That stays untouched until the node
-// is the home. Unless a user has asked for the move, it must be a volume that no stack has created, with files.
+// is the home. A move that no user has asked for only tells the managers whether there are files, by how it fails.
 func (t *moveTarget) adoptLocalData() error {
-	local, isUntracked := t.keeper.findUntrackedData(t.orders)
-	isByHand := isUntracked && local.Labels[cluster.LabelStack] == ""
-	mayTake := isByHand || (t.orders.Moving.Requested && local.Name != "" && local.ID != t.orders.ID)
-	if !mayTake {
+	local, _ := t.keeper.findUntrackedData(t.orders)
+	if !t.orders.Moving.Requested || local.Name == "" || local.ID == t.orders.ID {
 		return errors.New("the target has no volume " + t.orders.Name + " that was filled by hand")
 	}
 

@@ -9,13 +9,21 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
+// beginAdoption is `volume adopt`.
+func (s *testSwarm) beginAdoption(to *testNode) {
+	s.update(func(v *cluster.Volume) {
+		v.Moving = &cluster.VolumeMove{ID: cluster.NewID(), To: to.cfg.NodeID, Step: cluster.StepCopying}
+		v.Moving.Source, v.Moving.Requested = cluster.SourceTarget, true
+	})
+}
+
 func TestAMoveLeavesFilesThatAPersonHasPutInPlace(t *testing.T) {
 	s := newSwarm(t)
 	s.b.write("db", "restored")
 	s.beginMove(s.b, cluster.SourceHome)
 	s.b.waitReport("the move fails", func(r report) bool { return r.MoveErr != "" && r.IsObstructed && r.Done == "" })
 
-	s.beginMove(s.b, cluster.SourceTarget)
+	s.beginAdoption(s.b)
 	s.lastStep(s.b)
 	s.b.start()
 	s.commit(s.b)
@@ -27,29 +35,29 @@ func TestAMoveLeavesFilesThatAPersonHasPutInPlace(t *testing.T) {
 	}
 }
 
-func TestWhichVolumesAreNotAdopted(t *testing.T) {
-	for name, given := range map[string]func(*testNode){
-		"none": func(*testNode) {},
-		"one that is being filled": func(n *testNode) {
-			n.write("db", "half")
-			must(n.swarm.t, n.run("plain", "db"))
-		},
-		"one without files": func(n *testNode) {
+func TestAnUnrequestedAdoptionOnlyTellsWhetherThereAreFiles(t *testing.T) {
+	for name, tt := range map[string]struct {
+		given    func(*testNode)
+		hasFiles bool
+	}{
+		"no volume": {func(*testNode) {}, false},
+		"a volume without files": {func(n *testNode) {
 			_, err := n.store.Create(n.swarm.t.Context(), volumetypes.CreateRequest{Name: "db"})
 			must(n.swarm.t, err)
-		},
-		"one that a stack has left": func(n *testNode) {
-			labels := map[string]string{cluster.LabelStack: "shop"}
-			_, err := n.store.Create(n.swarm.t.Context(), volumetypes.CreateRequest{Name: "db", Labels: labels})
-			must(n.swarm.t, err)
-			n.write("db", "old")
-		},
+		}, false},
+		"a filled volume": {func(n *testNode) { n.write("db", "restored") }, true},
+		"a container's volume": {func(n *testNode) {
+			n.write("db", "own")
+			must(n.swarm.t, n.run("plain", "db"))
+		}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSwarm(t)
-			given(s.b)
+			tt.given(s.b)
 			s.beginMove(s.b, cluster.SourceTarget)
-			s.b.waitReport("the move fails", func(r report) bool { return r.MoveErr != "" && r.Done == "" })
+			s.b.waitReport("the move fails", func(r report) bool {
+				return r.MoveErr != "" && r.Done == "" && r.IsObstructed == tt.hasFiles
+			})
 		})
 	}
 }
@@ -58,7 +66,7 @@ func TestAFailedAdoptionDoesNotCountInTheNextMove(t *testing.T) {
 	s := newSwarm(t)
 	s.a.write("db", "current")
 	s.b.write("db", "restored")
-	s.beginMove(s.b, cluster.SourceTarget)
+	s.beginAdoption(s.b)
 	s.b.waitReport("the files would do", caughtUp)
 
 	must(t, s.b.store.Remove(t.Context(), "db", false))

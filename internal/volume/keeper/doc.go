@@ -32,7 +32,7 @@
 // recovery is a move whose target marks the copy that it has as final. In a restore, it fills the copy from a backup.
 //
 // A planned move or a failover ends if the target has files under the volume's name that the swarm has never tracked.
-// Another kind of move adopts such files: it copies nothing, and the former home keeps its data for good.
+// A user's `volume adopt` is a move to such files: it copies nothing, and the former home keeps its data.
 //
 // # A copy
 //

@@ -225,7 +225,13 @@ func (b *planBuilder) chooseTarget(g *homes.Group, n need) (string, error) {
 		if err == nil {
 			return node.ID, nil
 		}
-		refusals = append(refusals, err.Error())
+
+		refusal := err.Error()
+		if errors.Is(err, homes.ErrOccupied) {
+			refusal += ". To leave the data behind, and use each node's own volume: shoal service update --data any " +
+				n.task.ServiceName
+		}
+		refusals = append(refusals, refusal)
 	}
 
 	if len(refusals) == 0 {

@@ -10,11 +10,12 @@ import (
 )
 
 // In Swarm, people restore or move a database by filling its volume on another node, and pointing the service's
-// constraints there. Only that node can tell whether they have, so a move of [cluster.SourceTarget] asks it.
+// constraints there. Only that node can tell whether they have, which it does by refusing a move. Its volume then gets
+// a record of its own, which [homes.Map.Resolve] gives to the service's tasks. Both volumes stay as they are.
 
-// beginAdoptions tries the named node for the tasks whose data is on a node that is down. Each task tries once, so that
-// it cannot start in the middle of a restore that begins later.
-func (b *planBuilder) beginAdoptions() {
+// askNamedNodes begins a move of [cluster.SourceTarget], which can only fail, for the tasks whose data is on a node
+// that is down. Each task asks once, so that it cannot start in the middle of a restore that begins later.
+func (b *planBuilder) askNamedNodes() {
 	for _, t := range b.homes.Tasks() {
 		if t.NodeID != "" || !t.WantsToRun() || t.Ended() {
 			continue
@@ -27,7 +28,8 @@ func (b *planBuilder) beginAdoptions() {
 
 		g := b.homes.GroupOf(volumes[0])
 		g.Add(t)
-		n, last := b.findAdopter(g), volumes[0].LastMove
+		svc, _ := store.Get[*cluster.Service](b.snap, t.ServiceID)
+		n, last := homes.FindNamedNode(b.snap, svc, volumes[0]), volumes[0].LastMove
 		if n == nil || g.CheckIdle() != nil || g.CheckTarget(n) != nil {
 			continue
 		}
@@ -37,15 +39,6 @@ func (b *planBuilder) beginAdoptions() {
 			b.begin(g, n.ID, cluster.SourceTarget)
 		}
 	}
-}
-
-// findAdopter returns the node whose own volumes may replace those of the group without a user's request, or nil.
-func (b *planBuilder) findAdopter(g *homes.Group) *cluster.Node {
-	mustStay := func(v *cluster.Volume) bool { return !homes.MayAdopt(b.snap, v) }
-	if slices.ContainsFunc(g.Volumes, mustStay) || b.snap.Swarm().IsRestoring() {
-		return nil
-	}
-	return g.FindNamedNode()
 }
 
 // checkObstacles returns an error if the target has given up a move that no user has told to use or replace its files.
@@ -62,23 +55,47 @@ func (b *planBuilder) checkObstacles(m *move) error {
 	return nil
 }
 
-// shouldAdopt reports whether a move that constraints have caused has found files on the node that they name.
-func (b *planBuilder) shouldAdopt(m *move) bool {
-	if m.Source != cluster.SourceHome || m.Requested || b.checkObstacles(m) == nil {
+// recordTargetsFiles ends a move whose target has files in all volumes of a task whose constraints name that node, and
+// records those volumes. It reports whether it has done so, or waits for the target's answers on further volumes.
+func (b *planBuilder) recordTargetsFiles(m *move) bool {
+	isUnanswered := func(v *cluster.Volume) bool { return v.Reports[m.To].Move != m.ID }
+	hasFiles := func(v *cluster.Volume) bool { return !isUnanswered(v) && v.Reports[m.To].IsObstructed }
+	if m.Requested || !slices.ContainsFunc(m.volumes, hasFiles) || !homes.IsUp(b.snap, m.To) {
 		return false
 	}
 
-	g := b.homes.GroupOf(m.volumes[0])
-	n := b.findAdopter(g)
-	return n != nil && n.ID == m.To
-}
+	for _, t := range b.homes.Tasks() {
+		svc, _ := store.Get[*cluster.Service](b.snap, t.ServiceID)
+		own := slices.DeleteFunc(slices.Clone(m.volumes), func(v *cluster.Volume) bool {
+			return !homes.MountsVolume(svc, v)
+		})
+		cannotStayBehind := func(v *cluster.Volume) bool {
+			n := homes.FindNamedNode(b.snap, svc, v)
+			return n == nil || n.ID != m.To || b.homes.At(m.To, v.Name) != nil || (!isUnanswered(v) && !hasFiles(v))
+		}
+		if !t.WantsToRun() || len(own) == 0 || slices.ContainsFunc(own, cannotStayBehind) {
+			continue
+		}
+		if slices.ContainsFunc(own, isUnanswered) {
+			return true
+		}
 
-// adoptInstead turns a planned move into one that uses the target's files.
-func (b *planBuilder) adoptInstead(m *move) {
-	id := b.env.NewID()
-	b.addGroup("node "+m.To+" has files for volume "+m.volumes[0].Name, b.editAll(m, func(v *cluster.Volume) {
-		v.Moving.ID, v.Moving.Source, v.Moving.Step = id, cluster.SourceTarget, cluster.StepCopying
-	})...)
+		changes := b.editAll(m, func(v *cluster.Volume) { v.Moving = nil })
+		for _, v := range own {
+			changes = append(changes, store.Create(&cluster.Volume{
+				ID:       b.env.NewID(),
+				Name:     v.Name,
+				Home:     m.To,
+				Epoch:    1,
+				Owners:   []string{cluster.DataOwner(&svc.Spec)},
+				Settings: v.Settings, // the service's replicas and backups must go on
+				Declared: v.Declared,
+			}))
+		}
+		b.addGroup("node "+m.To+" has its own volume "+own[0].Name, changes...)
+		return true
+	}
+	return false
 }
 
 // deleteRecord deletes an obsolete record, and keeps leftovers from replacing a volume that a user has removed.

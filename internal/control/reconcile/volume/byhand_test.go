@@ -1,6 +1,7 @@
 package volume_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +10,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/control/reconcile/plantest"
+	"shoal.dev/shoal/internal/volume/homes"
 )
 
 // refuse makes the target of the first volume's move give it up.
@@ -18,28 +20,165 @@ func (f fixture) refuse(hasFiles bool) {
 	f.run()
 }
 
-// accept makes the target of the first volume's move find files to adopt.
-func (f fixture) accept() {
-	f.Helper()
-	m := f.volume().Moving
-	if m == nil || m.Source != cluster.SourceTarget {
-		f.Fatalf("got the move %+v, want one that adopts the target's files", m)
-	}
-
-	f.report(f.volume(), m.To, cluster.VolumeReport{Move: m.ID, Done: last})
-	f.run()
+// newClockedFixture is like newFixture, with records that bear the fixture's time.
+func newClockedFixture(t *testing.T, nodes ...string) fixture {
+	f := newFixture(t, nodes...)
+	f.Store.SetClock(func() time.Time { return f.Now })
+	return f
 }
 
+// wantUntouched checks that exactly these nodes have a volume, and that none is moving, has moved or has a problem.
+func (f fixture) wantUntouched(nodes ...string) {
+	f.Helper()
+	var got []string
+	for _, v := range f.volumes() {
+		got = append(got, v.Home)
+		if problems := homes.Problems(f.Store.Snapshot(), v, f.Now); v.Epoch != 1 || v.Moving != nil || len(problems) > 0 {
+			f.Errorf("the volume on %s has epoch %d, move %+v and problems %v; want it untouched",
+				v.Home, v.Epoch, v.Moving, problems)
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, nodes) {
+		f.Errorf("got volumes on %q, want %q", got, nodes)
+	}
+}
+
+func readOnly(s *cluster.Service) { s.Spec.TaskTemplate.ContainerSpec.Mounts[0].ReadOnly = true }
+
 func TestATaskUsesTheFilesOnTheNodeThatItIsSentTo(t *testing.T) {
-	f := newDatabase(t)
+	f := newDatabase(t, inStack)
+	f.deploy("dump", 1, mounts("data"), inStack)
+	plantest.Change(f.Swarm, f.volume().ID, func(v *cluster.Volume) { v.Settings.Backup.Place = "far" })
 	f.update("db", constraint("node.id==b"))
 	f.refuse(true)
-	f.accept()
-
 	f.wantOn("db", "b")
-	if former := f.volume().Former[0]; former.HandedOver || !former.Lost {
-		t.Errorf("got the former home %+v, want its data kept and reported", former)
+	f.wantOn("dump", "a")
+	if v, _ := f.Store.Snapshot().VolumeAt("b", "data"); v.Settings.Backup.Place != "far" {
+		t.Errorf("got the settings %+v on b, want the backups to go on", v.Settings)
 	}
+
+	f.update("db", constraint("node.id==a"))
+	f.wantOn("db", "a")
+}
+
+func TestATaskUsesANodesFilesOnlyIfItHasAllItsVolumes(t *testing.T) {
+	for hasLog, want := range map[bool]string{true: "b", false: "a"} {
+		f := newDatabase(t, mounts("data", "wal"))
+		f.update("db", constraint("node.id==b"))
+		f.refuse(true)
+		f.wantOn("db", "a")
+
+		wal := f.volumes()[1]
+		f.report(wal, "b", cluster.VolumeReport{Move: wal.Moving.ID, IsObstructed: hasLog})
+		f.run()
+		f.wantOn("db", want)
+	}
+}
+
+func TestAVisitorMovesNoData(t *testing.T) {
+	for name, tt := range map[string]struct {
+		options     []option
+		isRecreated bool
+	}{
+		"a reader":                  {[]option{readOnly}, false},
+		"a reader in another stack": {[]option{readOnly, label(cluster.LabelStack, "checks")}, false},
+		"a service created again":   {nil, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newClockedFixture(t, "a")
+			f.deploy("db", 1, mounts("data"), inStack)
+			f.join("b", "c")
+
+			options := append([]option{mounts("data")}, tt.options...)
+			f.deploy("check", 1, append(options, constraint("node.id==a"))...)
+			for _, node := range []string{"b", "a", "c"} {
+				f.wait(time.Minute)
+				if tt.isRecreated {
+					f.remove(plantest.Get[*cluster.Service](f.Swarm, "check"))
+					f.deploy("check", 1, append(options, constraint("node.id=="+node))...)
+				} else {
+					f.update("check", constraint("node.id=="+node))
+				}
+				f.wantOn("check", node)
+				f.wantOn("db", "a")
+			}
+			f.wantUntouched("a", "b", "c")
+		})
+	}
+}
+
+func TestAStackThatIsDeployedAgainTakesItsDataAlong(t *testing.T) {
+	f := newClockedFixture(t, "a")
+	f.deploy("db", 1, mounts("data"), inStack)
+	f.join("b")
+	f.remove(plantest.Get[*cluster.Service](f.Swarm, "db"))
+	f.wait(time.Minute)
+
+	f.deploy("dump", 1, mounts("data"), readOnly, inStack, constraint("node.id==b"))
+	f.deploy("db", 1, mounts("data"), inStack, constraint("node.id==b"))
+	f.finish(copying, last)
+	f.wantOn("db", "b")
+	if got := f.volumes(); len(got) != 1 {
+		t.Errorf("got %d volumes, want only the one that has moved", len(got))
+	}
+}
+
+func TestAPrimaryAndAStandbyChangePlaces(t *testing.T) {
+	for _, isLost := range []bool{false, true} {
+		f := newClockedFixture(t, "a", "b", "c")
+		setRole := func(node, role string) {
+			plantest.Change(f.Swarm, node, func(n *cluster.Node) { n.Spec.Labels = map[string]string{"pg": role} })
+		}
+		for node, role := range map[string]string{"a": "primary", "b": "standby"} {
+			setRole(node, role)
+			f.deploy(role, 1, mounts("data"), inStack, constraint("node.labels.pg=="+role))
+		}
+
+		f.update("standby", replicas(0))
+		if isLost {
+			f.setState("a", swarm.NodeStateDown)
+		}
+		setRole("a", "standby")
+		setRole("b", "primary")
+		f.wait(time.Minute)
+		f.wantOn("primary", "b")
+
+		f.setState("a", swarm.NodeStateReady)
+		f.update("standby", replicas(1))
+		f.wantOn("standby", "a")
+		f.wantUntouched("a", "b")
+	}
+}
+
+func TestOnlyAConstraintSendsATaskToAnotherVolume(t *testing.T) {
+	for want, cause := range map[string]func(fixture){
+		"which is down":      func(f fixture) { f.setState("a", swarm.NodeStateDown) },
+		"has left the swarm": func(f fixture) { f.removeNode("a") },
+		"cannot move":        func(f fixture) { f.setAvailability("a", swarm.NodeAvailabilityDrain) },
+	} {
+		f := newFixture(t, "a", "b")
+		f.deploy("db", 2, mounts("data"), constraint("node.labels.slow!=yes"))
+		f.update("db", replicas(1))
+		f.wantOn("db", "a")
+		cause(f)
+		f.wantWaiting("db", 1, want)
+
+		f.update("db", constraint("node.id==b"))
+		f.wait(time.Minute)
+		f.wantOn("db", "b")
+	}
+}
+
+func TestTheAdviceIfEveryNodeHasAVolumeOfTheName(t *testing.T) {
+	f := newFixture(t, "a")
+	f.deploy("app", 1, mounts("logs"))
+	f.join("b")
+	f.deploy("shipper", 1, mounts("logs"), label(cluster.LabelData, cluster.DataAny), constraint("node.id==b"))
+	f.setAvailability("a", swarm.NodeAvailabilityDrain)
+	f.wantWaiting("app", 1, "shoal service update --data any app")
+
+	f.update("app", label(cluster.LabelData, cluster.DataAny))
+	f.wantOn("app", "b")
 }
 
 func TestNoOtherMoveUsesOrReplacesSuchFiles(t *testing.T) {
@@ -70,8 +209,7 @@ func TestNoOtherMoveUsesOrReplacesSuchFiles(t *testing.T) {
 }
 
 func TestARestoreByHandAfterALostNode(t *testing.T) {
-	f := newFixture(t, "a")
-	f.Store.SetClock(func() time.Time { return f.Now })
+	f := newClockedFixture(t, "a")
 	f.deploy("db", 1, mounts("data"))
 	f.join("b", "c")
 	f.setState("a", swarm.NodeStateDown)
@@ -82,11 +220,12 @@ func TestARestoreByHandAfterALostNode(t *testing.T) {
 	f.wantWaiting("db", 1, "shoal volume adopt NODE data")
 
 	f.update("db", constraint("node.id==c"))
-	f.accept()
+	f.refuse(true)
 	f.wantOn("db", "c")
 
 	f.setState("a", swarm.NodeStateReady)
 	f.wantOn("db", "c")
+	f.wantUntouched("a", "c")
 }
 
 func TestNoFilesAreAdoptedOverTheLastReplica(t *testing.T) {
@@ -110,7 +249,7 @@ func TestWhatFollowsTheRemovalOfOneReplicasVolume(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, "a", "b")
-			f.deploy("db", 2, mounts("data"))
+			f.deploy("db", 2, mounts("data"), inStack)
 			f.wantOn("db", "a", "b")
 			f.join("c")
 			f.remove(plantest.Get[*cluster.Service](f.Swarm, "db"))
@@ -121,7 +260,7 @@ func TestWhatFollowsTheRemovalOfOneReplicasVolume(t *testing.T) {
 
 			other := f.volume()
 			f.deploy("busy", 3, constraint("node.id=="+other.Home))
-			f.deploy("db", 1, mounts("data"), constraint(tt.constraint))
+			f.deploy("db", 1, mounts("data"), inStack, constraint(tt.constraint))
 			f.finish(copying, last)
 			if got, isThere := f.Store.Snapshot().VolumeAt(f.places("db")[0], "data"); !isThere ||
 				(got.ID == other.ID) != tt.wantsOther {

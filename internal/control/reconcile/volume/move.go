@@ -50,9 +50,11 @@ func (b *planBuilder) advanceMoves(needs []need) {
 	readyToSwap := map[string][]*move{} // by stack
 	for _, id := range slices.Sorted(maps.Keys(byID)) {
 		m := &move{*byID[id][0].Moving, byID[id]}
+		if b.recordTargetsFiles(m) {
+			continue
+		}
+
 		switch err := b.checkMove(m, needs); {
-		case b.shouldAdopt(m):
-			b.adoptInstead(m)
 		case err != nil:
 			b.abortMove(m, err)
 		case m.Step == cluster.StepCopying:
@@ -262,7 +264,7 @@ func (b *planBuilder) abortMove(m *move, cause error) {
 // commitChanges returns the changes that make the target the home. Marking the old tasks in the same group makes it
 // conflict with a plan that takes them back because their node has returned.
 func (b *planBuilder) commitChanges(m *move) []store.Change {
-	isUnasked := !m.Requested && (m.Source == cluster.SourceCopy || m.Source == cluster.SourceTarget)
+	isUnasked := !m.Requested && m.Source == cluster.SourceCopy
 	changes := b.editAll(m, func(v *cluster.Volume) {
 		_, isStartCopy := v.FindStartCopy(m.Checkpoint)
 		v.Former = append(v.Former, cluster.FormerHome{

@@ -110,7 +110,7 @@ func (Planner) Plan(snap *store.Snapshot, _ reconcile.Key, env reconcile.Env) re
 	b.advanceMoves(needs)
 	b.beginMoves(needs)
 	b.beginRecoveries()
-	b.beginAdoptions()
+	b.askNamedNodes()
 	b.placeCopies()
 	return b.plan
 }
