@@ -425,7 +425,8 @@ func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.Networ
 
 	addrs := ob.addVIPs(s, running)
 	ob.pointReplicaNamesAtVIPs(s, attachment, addrs)
-	if addrs == nil {
+	hasVIP := addrs != nil // otherwise the addresses are the tasks', whose reverse lookups must tell them apart
+	if !hasVIP {
 		addrs = tasks
 	} else if cluster.IsComposeMode(s.Spec.Labels) {
 		addrs = withFixedAddress(addrs, cluster.FixedAddress(attachment), running)
@@ -433,7 +434,7 @@ func (ob *overlayBuilder) addService(s *cluster.Service, attachment swarm.Networ
 	}
 
 	for _, n := range slices.Compact(slices.Sorted(slices.Values(append(slices.Clone(aliases), s.Spec.Name)))) {
-		ob.addName(n, n != s.Spec.Name, addrs...)
+		ob.addName(n, n != s.Spec.Name || !hasVIP, addrs...)
 		ob.addName("tasks."+n, true, tasks...)
 	}
 

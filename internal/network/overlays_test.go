@@ -103,7 +103,7 @@ func TestDeriveOverlays(t *testing.T) {
 		Names: []Name{
 			{"gone-name.1.t9", addrs("10.1.0.30"), false},
 			{"none-name", addrs("10.1.0.3"), false},
-			{"rr-name", addrs("10.1.0.20"), false},
+			{"rr-name", addrs("10.1.0.20"), true},
 			{"rr-name.n1.t7", addrs("10.1.0.20"), false},
 			{"tasks.none-name", nil, true},
 			{"tasks.rr-name", addrs("10.1.0.20"), true},
