@@ -1,7 +1,6 @@
 package control
 
 import (
-	"context"
 	"slices"
 	"strings"
 
@@ -15,7 +14,7 @@ import (
 
 // A stack's removal leaves its data, which may need a key, as a database needs its password. The swarm may have the
 // only copy of that key, so the stack's secrets stay too, and a new deploy finds them. Package reconcile/reap deletes
-// them with the last volume.
+// them with the last volume. Docker's `stack rm` asks for each secret's removal, just as `secret rm` does, and gets it.
 
 // KeptFor returns the value of [cluster.LabelKept] with which a secret outlasts its stack, or "". specs are those of
 // the stack's services, as far as they are still known.
@@ -56,16 +55,5 @@ func hasUntrackedData(snap *store.Snapshot, spec *swarm.ServiceSpec) bool {
 			return !homes.StackHoldsData(snap, spec.Labels[cluster.LabelStack])
 		}
 		return !slices.ContainsFunc(slices.Collect(snap.VolumesByName(m.Source)), homes.HoldsData)
-	})
-}
-
-// RemoveSecretAsDocker is [Control.RemoveSecret] for a client whose `stack rm` is a request for each object: first the
-// services, and then the secrets, by their IDs. A person who names a secret gets rid of it.
-func (c *Control) RemoveSecretAsDocker(ctx context.Context, ref string) error {
-	return c.KeepOrRemoveSecret(ctx, ref, func(snap *store.Snapshot, s *cluster.Secret) string {
-		if ref != s.ID || len(snap.StackServices(s.Spec.Labels[cluster.LabelStack])) > 0 {
-			return ""
-		}
-		return KeptFor(snap, s, nil)
 	})
 }

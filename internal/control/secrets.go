@@ -321,16 +321,12 @@ func (c *Control) UpdateConfig(ctx context.Context, ref string, version uint64, 
 
 // RemoveSecret removes a secret and its payload, unless something uses it.
 func (c *Control) RemoveSecret(ctx context.Context, ref string) error {
-	return c.KeepOrRemoveSecret(ctx, ref, func(*store.Snapshot, *cluster.Secret) string { return "" })
+	return c.KeepOrRemoveSecret(ctx, ref, "")
 }
 
-// KeepOrRemoveSecret is [Control.RemoveSecret], unless keptFor returns a value of [cluster.LabelKept]. The secret then
-// stays with that label.
-func (c *Control) KeepOrRemoveSecret(
-	ctx context.Context,
-	ref string,
-	keptFor func(*store.Snapshot, *cluster.Secret) string,
-) error {
+// KeepOrRemoveSecret is [Control.RemoveSecret], unless keptFor is a value of [cluster.LabelKept]. The secret then stays
+// with that label.
+func (c *Control) KeepOrRemoveSecret(ctx context.Context, ref, keptFor string) error {
 	m, err := c.ActiveManager()
 	if err != nil {
 		return err
@@ -345,14 +341,13 @@ func (c *Control) KeepOrRemoveSecret(
 			return err
 		}
 
-		reason := keptFor(tx.Snapshot, s)
 		data, hasData := store.Get[*cluster.SecretData](tx.Snapshot, s.ID)
 		if hasData {
 			keepGeneratedValue(tx, s, data.Data)
 		}
-		if reason != "" {
+		if keptFor != "" {
 			kept := s.Clone().(*cluster.Secret)
-			kept.Spec.Labels[cluster.LabelKept] = reason
+			kept.Spec.Labels[cluster.LabelKept] = keptFor
 			tx.Write(store.PutSpec(kept))
 			return nil
 		}

@@ -39,30 +39,22 @@ func TestSecretPayloadIsStoredSeparately(t *testing.T) {
 	}
 }
 
-func TestDockersStackRmKeepsTheKeysToData(t *testing.T) {
+func TestAKeptSecretCanBeRemovedByItsID(t *testing.T) {
 	w := newTwoStacks(t)
-	create := func(stack, name string) (string, error) {
-		labels := map[string]string{cluster.LabelStack: stack}
-		return w.CreateSecret(w.root, swarm.SecretSpec{Name: name, Labels: labels, Data: []byte("sesame")})
-	}
-	w.want(w.deploy(w.root, "shop_web", scaledTo(1)), "")
-	for _, stack := range []string{"shop", "gone"} {
-		w.put(store.Create(&cluster.Volume{ID: stack + "_db", Owners: []string{cluster.StackOwner(stack)}}))
-	}
+	w.put(store.Create(&cluster.Volume{ID: "gone_db", Owners: []string{cluster.StackOwner("gone")}}))
+	labels := map[string]string{cluster.LabelStack: "gone"}
+	spec := swarm.SecretSpec{Name: "gone_key", Labels: labels, Data: []byte("sesame")}
+	id, err := w.CreateSecret(w.root, spec)
+	w.want(err, "")
 
-	for stack, staysByID := range map[string]bool{"gone": true, "shop": false, "stateless": false, "": false} {
-		name := stack + "x_key"
-		id, err := create(stack, name)
-		w.want(err, "")
-		w.want(w.RemoveSecretAsDocker(w.root, id), "")
-		if _, stays := store.Get[*cluster.SecretData](w.store.Snapshot(), id); stays != staysByID {
-			t.Errorf("stack %q: the secret stays: got %t, want %t", stack, stays, staysByID)
-		}
-	}
+	w.want(w.KeepOrRemoveSecret(w.root, id, cluster.KeptForVolumes), "")
+	w.wantText(errorOf(w.CreateSecret(w.root, spec)), "shoal secret rm gone_key")
 
-	w.wantText(errorOf(create("gone", "gonex_key")), "shoal secret rm gonex_key")
-	w.want(w.RemoveSecretAsDocker(w.root, "gonex_key"), "")
-	w.want(errorOf(create("gone", "gonex_key")), "")
+	w.want(w.RemoveSecret(w.root, id), "")
+	if _, stays := store.Get[*cluster.SecretData](w.store.Snapshot(), id); stays {
+		t.Error("the secret's value has stayed, want it deleted")
+	}
+	w.want(errorOf(w.CreateSecret(w.root, spec)), "")
 }
 
 func TestDockersDeployKeepsTheSecretOfData(t *testing.T) {

@@ -118,8 +118,6 @@ type Secrets interface {
 	UpdateSecretAsDocker(ctx context.Context, id string, version uint64, spec swarm.SecretSpec) error
 	// RemoveSecret returns InvalidArgument while a service uses the secret.
 	RemoveSecret(ctx context.Context, idOrName string) error
-	// RemoveSecretAsDocker does the same, but may keep a secret that a `stack rm` names, for the stack's data.
-	RemoveSecretAsDocker(ctx context.Context, idOrName string) error
 	// RotateSecret creates a new version under the secret's name and updates the services that use it. It returns
 	// FailedPrecondition for a superseded version.
 	RotateSecret(ctx context.Context, idOrName string, data []byte) (*shoalapi.Rotation, error)

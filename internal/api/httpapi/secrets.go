@@ -45,12 +45,7 @@ func (a *api) createSecret(c *call) error {
 }
 
 func (a *api) removeSecret(c *call) error {
-	remove := a.Control.RemoveSecretAsDocker
-	if shoalapi.IsOwnClient(c.UserAgent()) { // it removes a stack by an operation, so a person has asked for this
-		remove = a.Control.RemoveSecret
-	}
-
-	return remove(c.Context(), c.pathParam)
+	return a.Control.RemoveSecret(c.Context(), c.pathParam)
 }
 
 func (a *api) updateSecret(c *call) error {

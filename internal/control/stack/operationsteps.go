@@ -250,7 +250,7 @@ func (d draft) makeStep(ctx context.Context, stack string, step cluster.Operatio
 	case step.Object == cluster.KindStack && step.Action == cluster.OperationKeep:
 		return d.keepHistory(ctx, stack)
 	case step.Action == cluster.OperationKeep:
-		return d.KeepOrRemoveSecret(ctx, step.ID, func(*store.Snapshot, *cluster.Secret) string { return step.KeptFor })
+		return d.KeepOrRemoveSecret(ctx, step.ID, step.KeptFor)
 	case step.Object == cluster.KindStack && step.Action == cluster.OperationStart:
 		d.Put(func(tx *store.Tx) {
 			for _, change := range idle.Wake(tx.Snapshot, stack, false, d.Now()) {

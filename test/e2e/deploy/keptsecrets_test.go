@@ -9,8 +9,8 @@ import (
 	"shoal.dev/shoal/test/e2e"
 )
 
-// TestDockersStackRmKeepsTheKeys removes a stack with the stock client, and deploys it again without its secret's file.
-func TestDockersStackRmKeepsTheKeys(t *testing.T) {
+// TestStackRmKeepsTheKeys removes a stack that the stock client has deployed, and deploys it without its secret's file.
+func TestStackRmKeepsTheKeys(t *testing.T) {
 	tl := e2e.NewLab(t, 1)
 	tl.CreateSwarm(1, 1)
 	writeStack := func(keyFile string) string {
@@ -24,14 +24,14 @@ volumes: {data: }
 		t.Skip("there is no docker client on this machine")
 	}
 	tl.WaitMention(1, "vault_data", "volume", "ls", "--swarm")
-	tl.DockerCLI(1, "stack", "rm", "--detach=false", "vault")
+	tl.CLI(1, "stack", "rm", "--wait", "vault")
 
 	tl.CLI(1, "deploy", "-p", "vault", "-f", writeStack("missing.txt"))
 	if got := tl.CLI(1, "service", "run", "vault_db", "cat", "/run/secrets/key"); got != "sesame" {
 		t.Errorf("got the key %q, want sesame", got)
 	}
 
-	tl.DockerCLI(1, "stack", "rm", "--detach=false", "vault")
+	tl.CLI(1, "stack", "rm", "--wait", "vault")
 	tl.WaitMention(1, "vault_key", "secret", "ls", "--filter", "label=shoal.kept=volumes")
 	tl.WaitFor(time.Minute, "the key goes with the volume", func(context.Context) error {
 		_, removalErr := tl.TryCLI(1, "volume", "rm", "vault_data") // it fails until the containers are gone
