@@ -261,6 +261,5 @@ func DescribeStay(snap *store.Snapshot, svc *cluster.Service) string {
 			"if one node has the data already, name it in deploy.placement.constraints"
 	}
 
-	return fmt.Sprintf("stays with its data (%s), and waits if that node is down, "+
-		"unless the volume was created with --opt", strings.Join(names, ", "))
+	return fmt.Sprintf("stays with its data (%s), and waits if that node is down", strings.Join(names, ", "))
 }
