@@ -11,7 +11,6 @@ import (
 	"path"
 	"slices"
 
-	"shoal.dev/shoal/internal/lib/durable"
 	"shoal.dev/shoal/internal/lib/filelist"
 	"shoal.dev/shoal/internal/lib/text"
 )
@@ -188,9 +187,8 @@ func (f *Folder) plan(
 }
 
 // Push gives the folder these entries, whatever containers have done. An absent one is deleted. The content of files
-// must have been uploaded. What they replace is set aside. The base stays as it is, so that a push counts as a
-// container's write, which no rollback and no other clone undoes. d.Kept names the files that the client has as they
-// are here.
+// must have been uploaded. What they replace is set aside. The base stays as it is, so that no rollback and no clone
+// with an earlier version undoes a push.
 func (f *Folder) Push(ctx context.Context, d filelist.Delivery) error {
 	r, err := f.readRecord(ctx, nil)
 	if err != nil {
@@ -198,7 +196,10 @@ func (f *Folder) Push(ctx context.Context, d filelist.Delivery) error {
 	}
 
 	var changes []filelist.Change
-	isClients := filelist.NewSet(d.Kept...)
+	isClients := map[string]bool{}
+	for _, e := range d.Equal {
+		isClients[e.Path] = true
+	}
 	for _, e := range d.Entries {
 		changes, isClients[e.Path] = append(changes, filelist.Change{From: r.Base[e.Path], To: e}), true
 	}
@@ -238,7 +239,13 @@ func (f *Folder) Push(ctx context.Context, d filelist.Delivery) error {
 			return fmt.Errorf("%s: %w", s.To.Path, err)
 		}
 	}
-	return durable.SyncTree(f.volume.Name())
+
+	for _, e := range slices.Concat(d.Equal, d.Entries) {
+		known := r.Base[e.Path]
+		known.Pushed = []filelist.Content{e.Content}
+		r.set(e.Path, known)
+	}
+	return f.writeRecord(r)
 }
 
 // ErrInUse marks the error of a push that would replace a file beneath the process that writes it.

@@ -217,31 +217,49 @@ func TestAFileThatGitLacksIsNotDeleted(t *testing.T) {
 	x.want(files{"a": "3", "rows": "1"})
 }
 
-func TestOnlyTheCloneThatHasPulledDeploysOverAContainersFile(t *testing.T) {
+func TestOnlyAPushReplacesAContainersFile(t *testing.T) {
 	x := newFixture(t, t.TempDir(), false)
 	check(t, x.deploy("1", files{"users": "admin"}))
 	writeFiles(t, x.top, files{"users": "ann"})
 
-	x.pack("2", files{"users": "ann bob"}, hasPulled("users", "ann"))
-	x.rollBack("2")
+	// The user pulls, and then stashes the file, edits it, deploys it, and stashes and edits it again.
+	pull := x.pull(files{"users": "ann"})
+	for i, c := range []struct {
+		content   string
+		isRefused bool
+	}{{"admin", false}, {"ann bob", true}, {"ann", false}, {"admin", true}, {"ann bob", true}} {
+		x.pack(fmt.Sprint("pulled", i), files{"users": c.content}, pull)
+		if _, err := x.deliverAt(t.Context(), fmt.Sprint("pulled", i), "."); errors.Is(err, ErrConflict) != c.isRefused {
+			t.Errorf("deploy %d: got %v, want a conflict: %t", i, err, c.isRefused)
+		}
+		x.want(files{"users": "ann"})
+	}
+
+	x.push(files{"users": "ann cy"})
+	check(t, x.deploy("2", files{"users": "ann bob"}))
 	x.want(files{"users": "ann bob"})
 
 	if err := x.deploy("3", files{"users": "admin", "other": "3"}); !errors.Is(err, ErrConflict) {
 		t.Errorf("from an old clone: got %v, want a conflict", err)
 	}
 
-	// A rollback takes back what deploys have done, and ends at the container's version.
+	// A rollback takes back what deploys have done, and ends at the pushed version.
 	check(t, x.deploy("4", files{"users": "typo"}))
 	x.rollBack("2")
 	x.want(files{"users": "ann bob"})
 	x.rollBack("1")
-	x.want(files{"users": "ann"})
+	x.want(files{"users": "ann cy"})
+	check(t, x.deploy("5", files{"users": "ann cy dan"}))
 }
 
-func hasPulled(name, content string) func(*filelist.Delivery) {
-	return func(d *filelist.Delivery) {
-		d.Pulled = map[string]filelist.Pull{name: {Content: hash(content), Turn: 1}}
+func (x *fixture) push(all files) {
+	var d filelist.Delivery
+	for name, content := range all {
+		check(x.t, x.Receive(x.t.Context(), bytes.NewReader(upload(x.t, name, content, 0))))
+		e := filelist.Entry{Path: name, Content: hash(content), Size: int64(len(content)), Mode: 0o644}
+		d.Entries = append(d.Entries, e)
 	}
+	check(x.t, x.Push(x.t.Context(), d))
 }
 
 func hash(content string) filelist.Content {
@@ -254,9 +272,9 @@ func (x *fixture) pull(all files) func(*filelist.Delivery) {
 	state, err := x.Answer(x.t.Context(), filelist.Query{WantsBase: true})
 	check(x.t, err)
 
-	pulled := map[string]filelist.Pull{}
+	pulled := map[string]filelist.Content{}
 	for name, content := range all {
-		pulled[name] = filelist.Pull{Content: hash(content), Turn: state.Base[name].Turn}
+		pulled[name] = hash(content)
 	}
 	return func(d *filelist.Delivery) { d.Pulled, d.HasPredecessor = pulled, len(state.Base) > 0 }
 }
@@ -295,25 +313,6 @@ func TestARestoredFolderDoesNotGetPulledFiles(t *testing.T) {
 	x.want(files{"table": "rows"})
 }
 
-func TestAPullEndsWithTheUsersChange(t *testing.T) {
-	for name, changed := range map[string]files{"edited": {"a": "mine"}, "deleted": {}} {
-		t.Run(name, func(t *testing.T) {
-			x := newFixture(t, t.TempDir(), false)
-			check(t, x.deploy("1", files{}))
-
-			// A container has made the same change since the pull, so the deploy writes nothing.
-			edit := x.pull(files{"a": "theirs"})
-			writeFiles(t, x.top, changed)
-			x.pack("2", changed, edit)
-			x.rollBack("2")
-
-			x.pack("3", files{"a": "theirs"}, edit)
-			x.rollBack("3")
-			x.want(files{"a": "theirs"})
-		})
-	}
-}
-
 func TestOnlyANewFolderGetsPulledFiles(t *testing.T) {
 	old, pulled := newFixture(t, t.TempDir(), true), files{"conf": "theirs"}
 	old.pack("1", pulled, old.pull(pulled))
@@ -326,25 +325,11 @@ func TestOnlyANewFolderGetsPulledFiles(t *testing.T) {
 	x.want(pulled)
 }
 
-func TestAPulledFileCanBeReverted(t *testing.T) {
-	x := newFixture(t, t.TempDir(), false)
-	check(t, x.deploy("1", files{"flows": "first"}))
-	writeFiles(t, x.top, files{"flows": "edited"})
-
-	x.pack("2", files{"flows": "first"}, hasPulled("flows", "edited"))
-	x.rollBack("2")
-	x.want(files{"flows": "first"})
-}
-
 func TestNoRollbackUndoesAPush(t *testing.T) {
 	x := newFixture(t, t.TempDir(), false)
 	check(t, x.deploy("1", files{"conf": "1", "users": "ann bob"}))
 
-	pushed := files{"upload": "new", "users": "ann"}
-	for name, content := range pushed {
-		check(t, x.Receive(t.Context(), bytes.NewReader(upload(t, name, content, 0))))
-	}
-	check(t, x.Push(t.Context(), filelist.Delivery{Entries: x.pack("push", pushed, nil).Entries[1:]}))
+	x.push(files{"upload": "new", "users": "ann"})
 	check(t, x.deploy("2", files{"conf": "2", "users": "ann"}))
 
 	if left := x.rollBack("1"); !slices.Equal(left, []string{"users"}) {
@@ -384,7 +369,7 @@ func TestAMountedFileKeepsItsInode(t *testing.T) {
 }
 
 // upload returns the archive with a file's content from an offset on.
-func upload(t *testing.T, name, content string, offset int) []byte {
+func upload(t testingT, name, content string, offset int) []byte {
 	var archive bytes.Buffer
 	sum, w := sha256.Sum256([]byte(content)), tar.NewWriter(&archive)
 	check(t, w.WriteHeader(&tar.Header{Name: name, Size: int64(len(content) - offset), PAXRecords: map[string]string{
@@ -457,7 +442,7 @@ func TestAPushKeepsItsOwnJournal(t *testing.T) {
 		check(t, x.Receive(t.Context(), bytes.NewReader(upload(t, name, content, 0))))
 	}
 
-	d := filelist.Delivery{Entries: x.pack("push", pushed, nil).Entries[1:], Kept: []string{"db-shm"}}
+	d := filelist.Delivery{Entries: x.pack("push", pushed, nil).Entries[1:], Equal: []filelist.Entry{{Path: "db-shm"}}}
 	check(t, x.Push(t.Context(), d))
 	x.want(files{"db": "mine", "db-wal": "my latest", "db-shm": "equal"})
 }

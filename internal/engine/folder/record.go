@@ -118,7 +118,7 @@ func (f *Folder) settle(ctx context.Context, r *record) error {
 }
 
 func (r *record) set(name string, known filelist.Known) {
-	if known.Content == filelist.Absent && len(known.Replaced) == 0 && !known.WasPulled {
+	if known.Content == filelist.Absent && len(known.Replaced)+len(known.Pushed) == 0 {
 		delete(r.Base, name)
 	} else {
 		r.Base[name] = known

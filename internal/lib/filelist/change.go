@@ -19,35 +19,21 @@ type Delivery struct {
 	Kept []string `cbor:",omitempty"`
 	// Ignored names the part of Kept that `shoal files ignore` protects, from rollbacks too.
 	Ignored []string `cbor:",omitempty"`
-	// Pulled has what the deploying clone has pulled or pushed.
-	Pulled map[string]Pull `cbor:",omitempty"`
+	// Pulled has what the deploying clone has pulled or pushed. No delivery writes that, not even after a restore.
+	Pulled map[string]Content `cbor:",omitempty"`
+	// Equal has the other files in the folder of a push, which the client has as they are on the node.
+	Equal []Entry `cbor:",omitempty"`
 	// HasPredecessor means that the folder for which it was made has had a delivery before.
 	HasPredecessor bool `cbor:",omitempty"`
 	// Owner owns the files on the client. A new folder goes to that user unless the container has one.
 	Owner Owner
 }
 
-// Pull is the content that a clone and a node both had at a path after a pull or a push.
-type Pull struct {
-	Content Content
-	// Turn is the path's [Known.Turn] at that time.
-	Turn int
-}
-
-// Counts reports whether no delivery has replaced the pull. A restore takes a path's turn back, and the pull still
-// counts: the restored file must not get the pulled content.
-func (p Pull) Counts(base Known) bool { return base.Turn <= p.Turn }
-
 // Check returns an error if a path leads out of the delivery.
 func (d *Delivery) Check() error {
-	names := slices.Collect(maps.Keys(d.Pulled))
 	for _, e := range d.Entries {
-		names = append(names, e.Path)
-	}
-
-	for _, name := range names {
-		if !IsValidPath(name) {
-			return fmt.Errorf("invalid path %q in a list of files", name)
+		if !IsValidPath(e.Path) {
+			return fmt.Errorf("invalid path %q in a list of files", e.Path)
 		}
 	}
 	return nil
@@ -65,10 +51,15 @@ type Known struct {
 	// No rollback goes further back.
 	Written *Entry    `cbor:"21,keyasint,omitempty"`
 	Since   []Content `cbor:"22,keyasint,omitempty"`
-	// Turn grows with each delivery that writes the path, or that differs from its [Pull].
-	Turn int `cbor:"23,keyasint,omitempty"`
-	// WasPulled means that a clone may have a pull of the path, so Turn must outlast the file's deletion.
-	WasPulled bool `cbor:"24,keyasint,omitempty"`
+	// Pushed has the version of the last push, if there was one.
+	Pushed []Content `cbor:"23,keyasint,omitempty"`
+}
+
+// IsWritten reports whether the node's content is a container's work. It stays that until a push, also if the project
+// has got a copy of it.
+func (k Known) IsWritten(present Content) bool {
+	isCopied := k.Written != nil && k.Written.Content == present && present != Absent
+	return (present != k.Content || isCopied) && !slices.Contains(k.Pushed, present)
 }
 
 // Present is what the node has at a path.
@@ -87,21 +78,17 @@ type Present struct {
 type Change struct {
 	From Known
 	To   Entry
-	// Pulled is nil unless the deploying clone has a pull of the path that counts.
-	Pulled *Pull
+	// IsPulled means that To is as a pull or a push has left it.
+	IsPulled bool
 }
 
-// Compare returns the changes of a delivery whose top is at subpath in the folder. The user may have put back what the
-// base has, so a file that differs from its pulled version counts too. Deletions come first, each folder after its
-// content.
+// Compare returns the changes of a delivery whose top is at subpath in the folder. Deletions come first, each folder
+// after its content.
 func (d *Delivery) Compare(base Base, subpath string) []Change {
 	kept, listed := NewSet(d.Kept...), make(map[string]bool, len(d.Entries))
 	newChange := func(relative string, to Entry) Change {
-		c := Change{From: base[to.Path], To: to}
-		if pulled, ok := d.Pulled[relative]; ok && pulled.Counts(c.From) {
-			c.Pulled = &pulled
-		}
-		return c
+		pulled, ok := d.Pulled[relative]
+		return Change{base[to.Path], to, ok && pulled == to.Content}
 	}
 
 	var updates []Change
@@ -111,7 +98,7 @@ func (d *Delivery) Compare(base Base, subpath string) []Change {
 		listed[e.Path] = true
 
 		c := newChange(relative, e)
-		if (c.changesContent() || !c.From.HasSameAccess(e)) && !kept.Covers(relative) {
+		if (c.From.Content != e.Content || !c.From.HasSameAccess(e)) && !kept.Covers(relative) {
 			updates = append(updates, c)
 		}
 	}
@@ -126,24 +113,9 @@ func (d *Delivery) Compare(base Base, subpath string) []Change {
 		}
 	}
 
-	for relative, pulled := range d.Pulled {
-		name := path.Join(subpath, relative)
-		isGone := pulled.Content.IsFile() && pulled.Counts(base[name]) && !listed[name]
-		if isGone && base[name].Content == Absent && !kept.Covers(relative) {
-			deletions = append(deletions, newChange(relative, Entry{Path: name}))
-		}
-	}
-
 	slices.SortFunc(deletions, func(a, b Change) int { return strings.Compare(b.To.Path, a.To.Path) })
 	return append(deletions, updates...)
 }
-
-func (c Change) changesContent() bool { return c.From.Content != c.To.Content || c.ReplacesPull() }
-
-// ReplacesPull reports whether the user has changed the path since its pull.
-func (c Change) ReplacesPull() bool { return c.Pulled != nil && c.Pulled.Content != c.To.Content }
-
-func (c Change) isPulled(content Content) bool { return c.Pulled != nil && c.Pulled.Content == content }
 
 // Action is what becomes of a [Change].
 type Action int
@@ -165,17 +137,14 @@ const GoneHere = "is gone here, and Git has no copy"
 // Containers' files are named relative to that path's folder.
 func (c Change) Judge(p Present) (_ Action, reason string) {
 	from, to := c.From.Content, c.To.Content
-	isOlder := slices.Contains(c.From.Replaced, to) && !slices.Contains(c.From.Since, to)
 	switch {
-	case !c.changesContent(), p.Content == to:
+	case from == to, p.Content == to:
 		return Note, ""
-	case c.isPulled(to): // it is no change of the user's, whatever the node has by now
+	case c.IsPulled: // it is no change of the user's, whatever the node has by now
 		return Note, ""
 	case from == Folder && to == Absent: // it stays while it has files
 		return Write, ""
-	case p.Content == from && isOlder && !c.isPulled(from):
-		return Conflict, "is older here than what a container has made of it"
-	case p.Content == from, c.isPulled(p.Content):
+	case !c.From.IsWritten(p.Content):
 	case p.Content == Absent:
 		return Conflict, "was deleted by a container"
 	case from == Absent:
@@ -185,6 +154,8 @@ func (c Change) Judge(p Present) (_ Action, reason string) {
 	}
 
 	switch {
+	case slices.Contains(c.From.Replaced, to) && !slices.Contains(c.From.Since, to):
+		return Conflict, "is older here than what a container has made of it"
 	case p.IsOpen:
 		return Conflict, "is open for writing in a container"
 	case len(p.Companions) > 0:
@@ -263,15 +234,10 @@ func (s Step) Outcome() Known {
 	next := s.From
 	next.Entry = s.To
 	next.Path, next.Time = "", 0
-	if s.ReplacesPull() {
-		next.Turn, next.WasPulled = s.Pulled.Turn+1, true
-	} else if s.Action == Write {
-		next.Turn++
-	}
 
 	// Content does not tell whose a file is: the user may have copied the container's version into the project.
 	switch {
-	case s.isPulled(s.To.Content) && s.To.Content != s.From.Content:
+	case s.IsPulled && s.To.Content != s.From.Content && s.To.Content != Folder:
 		next.Replaced, next.Since = appendLatest(next.Replaced, s.From.Content), nil
 		next.Written = &Entry{Content: s.To.Content, Size: s.To.Size}
 	case s.Present.Content != s.From.Content && s.Present.Content != Folder:

@@ -89,6 +89,8 @@ func TestLastingFolders(t *testing.T) {
 	want(false, "overwrites your changes to ./app.ini", "files pull", "app.ini")
 	want(true, "changed ./app.ini", "files pull", "--yes", "app.ini")
 	p.Check(exec.Command("sh", "-c", `echo closed >>"$0"/app.ini`, p.dir).Run())
+	want(false, "./app.ini was changed by a container", "deploy")
+	want(true, "changed ./app.ini", "files push", "app.ini")
 	want(true, "is live", "deploy")
 	p.wantInWeb("after the pull", "/app.ini /code/* /data/a", "installed closed rows more two upload")
 
@@ -112,13 +114,14 @@ func TestLastingFolders(t *testing.T) {
 		t.Errorf("the replaced file has %q, want edited", got)
 	}
 
-	// A pulled file can go back to what is deployed, and :ro hides no write.
+	// To stash a pulled file undoes no write. Only a push does.
 	p.write("code/main", "three\n")
 	p.runInWeb("echo edited >/code/main")
 	want(true, "", "files pull", "code/main")
 	p.write("code/main", "three\n")
-	want(true, "is live", "deploy")
-	p.wantInWeb("after the revert", "/code/main", "three")
+	want(true, "", "deploy")
+	p.wantInWeb("after the stash", "/code/main", "edited")
+	want(true, "changed ./code/main", "files push", "code/main")
 
 	// What a pull has written is no edit, also once a container has taken it back.
 	p.runInWeb("echo edited >/code/main; echo new >/data/b")

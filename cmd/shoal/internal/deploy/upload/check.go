@@ -31,14 +31,12 @@ type delivery struct {
 	uploads []fileUpload
 	to      remote
 	free    int64
-	// replacesPulled means that the node needs it even if the deployed version has the same files.
-	replacesPulled bool
 	// hasEdits means that it brings a node more than what the node has, or what was pulled from there.
 	hasEdits bool
 }
 
 func (s *Sender) newDelivery(f *Folder) *delivery {
-	d := &delivery{Entries: f.files.listEntries(), Ignored: s.Stack.listKept(f), Pulled: map[string]filelist.Pull{}}
+	d := &delivery{Entries: f.files.listEntries(), Ignored: s.Stack.listKept(f), Pulled: pulledFiles{}}
 	d.Kept, d.Owner = slices.Concat(f.nested, d.Ignored), s.Stack.Permissions.findAuthor()
 	d.HasPredecessor = s.Stack.findDelivery("", f).Source != ""
 	return d
@@ -74,7 +72,7 @@ func (s *Sender) Check(ctx context.Context, choices []Choice) (conflicts []Confl
 	}
 
 	for _, f := range folders {
-		if f.files == nil || (s.findDeployedVersion(f) != "" && len(s.Stack.readPulled(s.listPrimaries(f)...)) == 0) {
+		if f.files == nil || s.findDeployedVersion(f) != "" {
 			continue
 		}
 
@@ -208,7 +206,11 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 
 	// A volume that was removed keeps its ID, but the next one is not that from which the clone has pulled.
 	if !state.IsMissing {
-		maps.Copy(d.Pulled, s.Stack.readPulled(s.listPrimaries(f)...).listCurrent(f, state.Base))
+		for name, content := range s.Stack.readPulled(s.listPrimaries(f)...) {
+			if relative, isWithin := filelist.Below(f.Subpath, name); isWithin {
+				d.Pulled[relative] = content
+			}
+		}
 	} else if file, err := s.Stack.locatePulled(r); err == nil && !s.IsDryRun {
 		_ = os.Remove(file) // most clones have pulled nothing
 	}
@@ -245,7 +247,6 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 	d.to, d.free = r, state.Free
 	for i, step := range filelist.Plan(changes, state.Present, false) {
 		relative, _ := filelist.Below(f.Subpath, step.To.Path)
-		d.replacesPulled = d.replacesPulled || step.ReplacesPull()
 		d.hasEdits = d.hasEdits || step.Action != filelist.Note || step.ChangesAccess()
 		switch {
 		case step.Action == filelist.Conflict:
@@ -255,7 +256,11 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 			d.uploads = append(d.uploads, fileUpload{step.To, f.files.localPath(relative), state.Received[i]})
 		}
 	}
-	return conflicts, nil
+
+	if len(conflicts) > 0 || s.IsDryRun {
+		return conflicts, nil
+	}
+	return nil, s.Stack.forgetPulled(r, changes)
 }
 
 // hasOnlyPulls reports whether a folder differs from its deployed version only by pulls and pushes.

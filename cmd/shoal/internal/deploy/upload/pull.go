@@ -130,7 +130,7 @@ func (s *Sync) pullScope(ctx context.Context, sc scope, wanted []Difference, isO
 		if err := root.Remove(filepath.Join(name, d.relative)); err != nil && d.Here != filelist.Folder {
 			return err
 		}
-		pulled.note(inFolder, d.base, filelist.Absent)
+		pulled[inFolder] = filelist.Absent
 	}
 	slices.Reverse(query.Lists)
 
@@ -162,7 +162,7 @@ func (s *Sync) pullScope(ctx context.Context, sc scope, wanted []Difference, isO
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.Format(), err)
 		}
-		pulled.note(header.Name, d.base, content)
+		pulled[header.Name] = content
 	}
 }
 

@@ -11,26 +11,9 @@ import (
 	"shoal.dev/shoal/internal/lib/filelist"
 )
 
-// pulledFiles has what one clone has pulled from a volume or pushed to it, by path in the node's folder. Only that
-// clone may deploy over those versions: a colleague's has never seen them. It lies in the user's cache. Without it,
-// those versions count as the user's changes.
-type pulledFiles map[string]filelist.Pull
-
-func (p pulledFiles) note(name string, base filelist.Known, content filelist.Content) {
-	p[name] = filelist.Pull{Content: content, Turn: base.Turn}
-}
-
-// listCurrent returns those that still count, by relative path in a folder.
-func (p pulledFiles) listCurrent(f *Folder, base filelist.Base) map[string]filelist.Pull {
-	current := map[string]filelist.Pull{}
-	for name, file := range p {
-		relative, isWithin := filelist.Below(f.Subpath, name)
-		if isWithin && file.Counts(base[name]) {
-			current[relative] = file
-		}
-	}
-	return current
-}
+// pulledFiles has what one clone has pulled from a volume or pushed to it, by path in the node's folder. A deploy does
+// not send those versions. They lie in the user's cache, and give no right to replace anything.
+type pulledFiles map[string]filelist.Content
 
 // locatePulled goes by the volume's ID, since a new volume or another server must get the pulled files.
 func (s Stack) locatePulled(r remote) (string, error) {
@@ -67,4 +50,20 @@ func (s Stack) writePulled(r remote, pulled pulledFiles) error {
 		return err
 	}
 	return os.WriteFile(file, data.Bytes(), 0o600)
+}
+
+// forgetPulled ends the pulls of the paths that a deploy gives another version, so that the user can return to them.
+func (s Stack) forgetPulled(r remote, changes []filelist.Change) error {
+	pulled := s.readPulled(r)
+	before := len(pulled)
+	for _, c := range changes {
+		if !c.IsPulled && c.From.Content != c.To.Content {
+			delete(pulled, c.To.Path)
+		}
+	}
+
+	if len(pulled) == before {
+		return nil
+	}
+	return s.writePulled(r, pulled)
 }

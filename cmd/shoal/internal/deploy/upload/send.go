@@ -137,10 +137,11 @@ func (s *Sender) completeFolder(ctx context.Context, service string, f *Folder) 
 		return cmp.Or(deployed.Source, copied.Source), nil
 	}
 
-	d := s.deliveries[f]
-	if image := s.findDeployedVersion(f); image != "" && (d == nil || !d.replacesPulled) {
+	if image := s.findDeployedVersion(f); image != "" {
 		return image, nil
 	}
+
+	d := s.deliveries[f]
 	if d == nil { // a comparison has checked none
 		if s.hasOnlyPulls(ctx, f) {
 			return deployed.Source, nil

@@ -47,6 +47,7 @@ type Difference struct {
 	relative    string // in its folder
 	local       filelist.Entry
 	base        filelist.Known
+	pulled      *filelist.Content
 	serverSize  int64
 	isOpen      bool
 	isGitIgnore bool // a deploy leaves the path out, because Git ignores it
@@ -57,7 +58,12 @@ type Difference struct {
 func (d Difference) IsChangedHere() bool { return d.Here != d.Agreed && !d.isGitIgnore && !d.isKept }
 
 // IsChangedOnServer reports whether a container has made a change.
-func (d Difference) IsChangedOnServer() bool { return d.Server != d.Agreed }
+func (d Difference) IsChangedOnServer() bool {
+	if d.IsChangedHere() { // an edit of a pulled file still needs a push
+		return d.base.IsWritten(d.Server)
+	}
+	return d.Server != d.Agreed
+}
 
 // findScopes returns the folders at, above and below these local paths, or all folders.
 func (s *Sync) findScopes(ctx context.Context, paths []string) (scopes []scope, _ error) {
@@ -209,9 +215,13 @@ func (s *Sync) compare(ctx context.Context, sc scope, isOfSetAside bool) ([]Diff
 		return nil, err
 	}
 
-	// The node hashes only the files that this side knows a version of.
 	var query filelist.Query
 	for relative, d := range all {
+		if d.pulled != nil && *d.pulled == d.Here {
+			d.Agreed = d.Here
+		}
+
+		// The node hashes only the files that this side knows a version of.
 		if d.Server == filelist.Other && (d.Here.IsFile() || d.Agreed.IsFile()) && !isOfSetAside {
 			query.Probes = append(query.Probes, filelist.Entry{Path: path.Join(sc.Subpath, relative)})
 		}
@@ -265,8 +275,8 @@ func (s *Sync) collect(sc scope, state filelist.State) map[string]*Difference {
 		d := add(e.Path)
 		d.Server, d.serverSize = e.Content, e.Size
 	}
-	for relative, pulled := range s.Stack.readPulled(sc.remote).listCurrent(sc.Folder, state.Base) {
-		add(path.Join(sc.Subpath, relative)).Agreed = pulled.Content
+	for name, content := range s.Stack.readPulled(sc.remote) {
+		add(name).pulled = &content
 	}
 	if sc.files != nil {
 		for _, e := range sc.files.listEntries() {
@@ -443,7 +453,7 @@ func (s *Sync) pushScope(ctx context.Context, sc scope, found []Difference) erro
 	if sc.isNamed {
 		for _, e := range sc.files.listEntries() {
 			if _, isWithin := filelist.Below(sc.relative, e.Path); isWithin && e.Content.IsFile() {
-				d.Kept = append(d.Kept, path.Join(sc.Subpath, e.Path))
+				d.Equal = append(d.Equal, filelist.Entry{Path: path.Join(sc.Subpath, e.Path), Content: e.Content})
 			}
 		}
 	}
@@ -453,7 +463,7 @@ func (s *Sync) pushScope(ctx context.Context, sc scope, found []Difference) erro
 
 	pulled := s.Stack.readPulled(sc.remote)
 	for _, d := range found {
-		pulled.note(path.Join(sc.Subpath, d.relative), d.base, d.Here)
+		pulled[path.Join(sc.Subpath, d.relative)] = d.Here
 	}
 	return s.Stack.writePulled(sc.remote, pulled)
 }
