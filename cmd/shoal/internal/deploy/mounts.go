@@ -224,8 +224,13 @@ func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error 
 		lines = append(lines, fmt.Sprintf("  and %d more, which 'shoal files status' lists", more))
 	}
 
-	for _, relative := range listPathsToSettle(conflicts) {
-		paths = append(paths, p.formatLocalPath(relative))
+	for _, c := range conflicts {
+		if len(conflicts) > maxListedConflicts && c.Unit == c.Path {
+			c.Unit = c.Folder
+		}
+		if name := p.formatLocalPath(c.Unit); !slices.Contains(paths, name) {
+			paths = append(paths, name)
+		}
 	}
 
 	spell := func(verb string) string { return "\n  " + append(advice.Command{"files", verb}, paths...).String() }
@@ -237,27 +242,6 @@ func (p Project) checkFolders(ctx context.Context, sender *upload.Sender) error 
 
 	return fmt.Errorf("nothing was changed, because this deploy would lose files on the server:\n%s\n%s\n%s",
 		strings.Join(lines, "\n"), strings.Join(ways, "\n"), "To leave the server's as they are from now on:"+spell("ignore"))
-}
-
-// listPathsToSettle returns the paths for the advised commands. A folder stands for its files if the conflicts are
-// many, or if its data has two histories: a mix of their files would corrupt a database.
-func listPathsToSettle(conflicts []upload.Conflict) (paths []string) {
-	dataFiles := map[string]int{} // by folder
-	for _, c := range conflicts {
-		if c.MayBeData {
-			dataFiles[c.Folder]++
-		}
-	}
-
-	for _, c := range conflicts {
-		if len(conflicts) > maxListedConflicts || dataFiles[c.Folder] > 1 {
-			c.Path = c.Folder
-		}
-		if !slices.Contains(paths, c.Path) {
-			paths = append(paths, c.Path)
-		}
-	}
-	return paths
 }
 
 // formatLocalPath returns a path of the project as the user would type it. For a Git deployment, the path stays

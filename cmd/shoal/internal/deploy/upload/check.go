@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/http"
 	"os"
-	"path"
 	"slices"
 	"strings"
 
@@ -46,10 +45,8 @@ func (s *Sender) newDelivery(f *Folder) *delivery {
 type Conflict struct {
 	// Path is relative to the Compose file. Reason continues a sentence that begins with the path.
 	Path, Reason string
-	// Folder is the mounted path that has it.
-	Folder string
-	// MayBeData means that a container has a part in it, and that Git does not track the file.
-	MayBeData bool
+	// Folder is the mounted path that has it, and Unit what a pull, a push or an ignore should name.
+	Folder, Unit string
 }
 
 // Check compares the changed folders of the choices with their nodes, and returns the conflicts. It changes nothing
@@ -216,20 +213,7 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 	}
 	d.HasPredecessor = d.HasPredecessor || len(state.Base) > 0
 
-	// A file that Git ignores is missing in a new clone, and with --skip-untracked. It must not count as deleted.
-	rules := s.Stack.newIgnoreRules(f)
-	changes := slices.DeleteFunc(d.Compare(state.Base, f.Subpath), func(c filelist.Change) bool {
-		relative, _ := filelist.Below(f.Subpath, c.To.Path)
-		if c.To.Content != filelist.Absent {
-			return false
-		}
-
-		kept := cmp.Or(f.files.findLeftOut(relative), rules.findIgnoredPart(relative, c.From.Content == filelist.Folder))
-		if kept != "" && (len(d.Kept) == 0 || d.Kept[len(d.Kept)-1] != kept) {
-			d.Kept = append(d.Kept, kept)
-		}
-		return kept != ""
-	})
+	changes, missing := d.compare(f, state.Base, s.Stack.newIgnoreRules(f))
 	if len(changes) == 0 {
 		return nil, nil
 	}
@@ -245,18 +229,19 @@ func (s *Sender) checkOn(ctx context.Context, r remote, f *Folder, d *delivery) 
 	}
 
 	d.to, d.free = r, state.Free
-	for i, step := range filelist.Plan(changes, state.Present, false) {
-		relative, _ := filelist.Below(f.Subpath, step.To.Path)
+	steps := filelist.Plan(changes, state.Present, false)
+	for i, step := range steps {
+		if missing[step.To.Path] {
+			continue
+		}
+
 		d.hasEdits = d.hasEdits || step.Action != filelist.Note || step.ChangesAccess()
-		switch {
-		case step.Action == filelist.Conflict:
-			mayBeData := step.Reason != filelist.GoneHere && !step.From.IsTracked && !step.To.IsTracked
-			conflicts = append(conflicts, Conflict{path.Join(f.Path, relative), step.Reason, f.Path, mayBeData})
-		case step.Action == filelist.Write && step.To.Content.IsFile() && f.files.isLarge() && state.Received[i] >= 0:
-			d.uploads = append(d.uploads, fileUpload{step.To, f.files.localPath(relative), state.Received[i]})
+		if step.Action == filelist.Write && step.To.Content.IsFile() && f.files.isLarge() && state.Received[i] >= 0 {
+			d.uploads = append(d.uploads, fileUpload{step.To, f.files.localPath(f.relate(step.To)), state.Received[i]})
 		}
 	}
 
+	conflicts = f.listConflicts(steps, missing)
 	if len(conflicts) > 0 || s.IsDryRun {
 		return conflicts, nil
 	}
