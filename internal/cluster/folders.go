@@ -82,7 +82,7 @@ func (p Project) FindFolder(relative string) Folder {
 // MountsImage reports whether a mount shows an image, as a copy and a delivery do.
 func MountsImage(m mount.Mount) bool { return m.Type == mount.TypeImage }
 
-// IsBareFolder reports whether a stack's volume has its folder at the top, as that of a path which began empty has.
+// IsBareFolder reports whether a stack's volume has its folder at the top, as version 0.7.0 made for empty paths.
 func IsBareFolder(stack, volume string) bool { return strings.HasPrefix(volume, stack+"_bind-") }
 
 // Mount returns a stack's mount of the folder. With hasDeliveries, the task brings its deliveries into the volume.
@@ -226,6 +226,11 @@ func (o OutdatedFiles) With(spec *swarm.ServiceSpec, newer []FolderDelivery) Out
 	maps.Copy(out, o)
 	out[spec.Name] = slices.Concat(o[spec.Name], targets)
 	return out
+}
+
+// HasDeliveryTo reports whether a template brings the project's files into a volume.
+func HasDeliveryTo(t *swarm.TaskSpec, volume string) bool {
+	return slices.ContainsFunc(ListDeliveries(t), func(d FolderDelivery) bool { return d.Volume == volume })
 }
 
 // FilledFrom returns a mount's [LabelFill], or "".

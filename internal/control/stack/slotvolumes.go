@@ -79,7 +79,8 @@ func (s *submission) warnOfNestedVolumes(spec *swarm.ServiceSpec, ofImage []stri
 			}
 		}
 
-		isNamed := nearest.Type == mount.TypeVolume && nearest.Source != "" && cluster.FilledFrom(nearest) == ""
+		isNamed := nearest.Type == mount.TypeVolume && nearest.Source != "" &&
+			!cluster.HasDeliveryTo(&spec.TaskTemplate, nearest.Source)
 		if isNamed && nearest.Target != target && !cluster.ShieldsCode(c, target) {
 			s.report(check.ImageVolume,
 				"the image of %s has the VOLUME %s, so the data there is not in the volume %s or in its backups: "+

@@ -7,8 +7,8 @@
 //	trash/     the files that recent deliveries have replaced, for a rollback
 //	replaced/  what pushes have replaced, by time; Shoal never deletes it
 //
-// A bare volume has the containers' files at its top, and the other names begin with ".shoal-". Each is created only
-// when it is needed, so the volume of a database stays empty until that starts.
+// Version 0.7.0 gave an empty path a bare volume. It has the containers' files at its top, and the other names begin
+// with ".shoal-". Each is created only when it is needed, so the volume of a database stays empty until that starts.
 //
 // The console browses any volume through this package. A named volume counts as a bare one.
 //

@@ -353,6 +353,13 @@ func TestEachMountedPathHasItsOwnVersion(t *testing.T) {
 	}
 }
 
+func TestAFileReplacesTheFolderOfItsMissingPath(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.Prepare(t.Context(), "acme.json", filelist.Owner{}))
+	check(t, x.deploy("1", files{"acme.json": "{}"}))
+	x.want(files{"acme.json": "{}"})
+}
+
 func TestAMountedFileKeepsItsInode(t *testing.T) {
 	x := newFixture(t, t.TempDir(), false)
 	x.Mounted = []string{"files/a"}

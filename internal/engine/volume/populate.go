@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"golang.org/x/sys/unix"
 
+	"shoal.dev/shoal/internal/engine/folder"
 	"shoal.dev/shoal/internal/engine/ledger"
 	"shoal.dev/shoal/internal/engine/rootfs"
 	"shoal.dev/shoal/internal/lib/durable"
@@ -44,6 +45,7 @@ func (s *Store) Populate(
 	subpaths := Subpaths(mounts)
 	var todo []container.MountPoint
 	var unused []int // the mounts whose labels apply
+	tops := make([]string, len(mounts))
 	for i, m := range mounts {
 		if m.Type != mount.TypeVolume {
 			continue
@@ -53,10 +55,18 @@ func (s *Store) Populate(
 		if mayNeedFiles := err != nil || empty || subpaths[m.Destination] != ""; mayNeedFiles && !m.nocopy {
 			todo = append(todo, points[i])
 		}
-		if err != nil || m.Options == nil {
+		if err != nil || m.Options == nil || m.Options.Labels[labelMode]+m.Options.Labels[labelOwner] == "" {
 			continue
 		}
-		if empty || m.Options.Labels[labelMode] != "" && s.hasInitialAccess(points[i].Name) {
+
+		// A lasting folder has its top beside Shoal's own files.
+		tops[i] = s.dataDir(points[i].Name)
+		if m.Options.Labels[labelFill] != "" && m.Options.Subpath == folder.Subpath {
+			tops[i] = filepath.Join(tops[i], folder.Subpath)
+			empty, err = isEmpty(tops[i])
+			empty = empty || errors.Is(err, os.ErrNotExist)
+		}
+		if empty || m.Options.Labels[labelMode] != "" && hasInitialAccess(tops[i]) {
 			unused = append(unused, i)
 		}
 	}
@@ -64,8 +74,8 @@ func (s *Store) Populate(
 	// This comes after the copy, which gives a volume the owner and the mode of the image's folder.
 	applyLabels := func() error {
 		for _, i := range unused {
-			if err := s.setAccess(points[i].Name, mounts[i].Options.Labels); err != nil {
-				return err
+			if err := setAccess(tops[i], mounts[i].Options.Labels); err != nil {
+				return fmt.Errorf("volume %s: %w", points[i].Name, err)
 			}
 		}
 		return nil
@@ -104,38 +114,45 @@ func (s *Store) Populate(
 }
 
 // hasInitialAccess reports whether a volume's top folder still has the owner and the mode of a new volume.
-func (s *Store) hasInitialAccess(name string) bool {
-	info, err := os.Lstat(s.dataDir(name))
-	return err == nil && info.Mode().Perm() == 0o755 && info.Sys().(*syscall.Stat_t).Uid == 0
+func hasInitialAccess(top string) bool {
+	info, err := os.Lstat(top)
+	return err == nil && info.IsDir() && info.Mode().Perm() == 0o755 && info.Sys().(*syscall.Stat_t).Uid == 0
 }
 
-// setAccess applies a mount's labels to its volume's top folder.
-func (s *Store) setAccess(name string, labels map[string]string) error {
+// setAccess applies a mount's labels to its volume's top folder, which it creates if need be. It follows no link, since
+// a container that mounts the whole volume may have put one there.
+func setAccess(top string, labels map[string]string) error {
+	if err := os.Mkdir(top, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
+		return err
+	}
+
+	dir, err := os.OpenFile(top, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+
 	if text := labels[labelMode]; text != "" {
 		mode, err := strconv.ParseUint(text, 8, 9)
 		if err != nil {
-			return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: label %s is %q, not an octal mode up to 0777",
-				name, labelMode, text)
+			return ledger.Errorf(errdefs.ErrInvalidArgument, "label %s is %q, not an octal mode up to 0777",
+				labelMode, text)
 		}
-		if err := os.Chmod(s.dataDir(name), os.FileMode(mode)); err != nil {
+		if err := dir.Chmod(os.FileMode(mode)); err != nil {
 			return err
 		}
 	}
 
-	if labels[labelOwner] == "" {
+	owner := labels[labelOwner]
+	if owner == "" {
 		return nil
 	}
-	return s.setOwner(name, labels[labelOwner])
-}
 
-// setOwner gives a volume's top folder to the owner, which is "UID:GID".
-func (s *Store) setOwner(name, owner string) error {
 	var uid, gid uint32
 	if _, err := fmt.Sscanf(owner, "%d:%d", &uid, &gid); err != nil {
-		return ledger.Errorf(errdefs.ErrInvalidArgument, "volume %s: label %s is %q, not UID:GID",
-			name, labelOwner, owner)
+		return ledger.Errorf(errdefs.ErrInvalidArgument, "label %s is %q, not UID:GID", labelOwner, owner)
 	}
-	return os.Lchown(s.dataDir(name), int(uid), int(gid))
+	return dir.Chown(int(uid), int(gid))
 }
 
 // seed copies src into the volume if it is empty. If no other container has it mounted, it stages the copy and
@@ -268,7 +285,7 @@ func copyTree(dst, src string) error {
 }
 
 func isEmpty(dir string) (bool, error) {
-	d, err := os.Open(dir)
+	d, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0) // a pipe would block
 	if err != nil {
 		return false, err
 	}

@@ -144,6 +144,7 @@ func (c Change) Judge(p Present) (_ Action, reason string) {
 		return Note, ""
 	case from == Folder && to == Absent: // it stays while it has files
 		return Write, ""
+	case from == Absent && p.Content == Folder && len(p.Companions) == 0: // as a mount of a missing file has made it
 	case !c.From.IsWritten(p.Content):
 	case p.Content == Absent:
 		return Conflict, "was deleted by a container"

@@ -140,6 +140,9 @@ func TestLastingFolders(t *testing.T) {
 	want(false, "./data/index", "files push", "data")
 	want(true, "deleted ./data/index", "files push", "--yes", "data")
 	p.wantInWeb("after the push of a folder", "/data/*", "upload real real")
+	if got := strings.Fields(p.runInWeb("ls -A /data")); len(got) != 3 {
+		t.Errorf("the mount shows %q, want none of Shoal's files", got)
+	}
 
 	p.runInWeb("echo again >>/app.ini")
 	p.write("compose.yaml", strings.Replace(notesService, ":/app.ini", ":/app.ini:ro", 1))
@@ -151,7 +154,7 @@ func TestLastingFolders(t *testing.T) {
 	if strings.Contains(p.CLI(1, "service", "ps", "--filter", "desired-state=running", "s_web"), other) {
 		other = "node3"
 	}
-	p.CLI(1, "volume", "move", "s_bind-data", other)
+	p.CLI(1, "volume", "move", "s_files-data", other)
 	p.CLI(1, "stack", "rm", "--detach=false", "s")
 	p.write("compose.yaml", notesService+"  added: {image: busybox, init: true, command: sleep 1000}\n")
 	p.write("code/main", "four\n")

@@ -85,7 +85,7 @@ func findSharedVolume(s *cluster.Service, servers []*cluster.Service) (volume st
 
 		switch {
 		case m.ReadOnly || !slices.ContainsFunc(servers, mountsIt):
-		case cluster.FilledFrom(m) == "":
+		case !cluster.HasDeliveryTo(&s.Spec.TaskTemplate, m.Source):
 			return name, false
 		default:
 			volume = name

@@ -173,7 +173,7 @@ func (p *planner) chooseFolder(ctx context.Context, c *Choice, f *Folder) error 
 	if err := p.checkFolder(c, f); err != nil {
 		return err
 	}
-	if c.Mount.VolumeOptions.Subpath == "" {
+	if c.Mount.VolumeOptions.Subpath == "" || p.beginsEmpty(f) {
 		return p.imitateFolder(ctx, c, f)
 	}
 	return nil

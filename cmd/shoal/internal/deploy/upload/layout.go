@@ -41,7 +41,7 @@ type Folder struct {
 func (f *Folder) name() string { return formatPath(f.Path) }
 
 // nameVolumes returns the names that the volume of a path can have. Deployed stacks find their data by them.
-// bare is for a path that begins empty, and spare in case a named volume has the usual name, as `files` does.
+// Version 0.7.0 chose bare for an empty path. spare is in case a named volume has the usual name, as `files` does.
 func nameVolumes(stack, source string) (bare, usual, spare string) {
 	suffix := "-" + cluster.PathInName(source)
 	bare = stack + "_bind" + suffix
@@ -266,8 +266,7 @@ func (s Stack) hasLeftoverWriter(f *Folder) bool {
 	return false
 }
 
-// assignVolumes gives a volume to each folder that has none: that of the folder above it, or a new one. Their files
-// must have been listed.
+// assignVolumes gives a volume to each folder that has none: that of the folder above it, or a new one.
 func (s Stack) assignVolumes(folders []*Folder) {
 	for i, f := range folders {
 		if f.Volume != "" {
@@ -279,11 +278,8 @@ func (s Stack) assignVolumes(folders []*Folder) {
 			return !isWithin || other.Volume != ""
 		})
 
-		bare, volume, spare := nameVolumes(s.Name, f.Path)
-		switch {
-		case !slices.ContainsFunc(group, (*Folder).hasFiles) && !s.declaresVolume(bare):
-			volume = bare
-		case s.declaresVolume(volume), s.findUse(volume) == usedAsNamed:
+		_, volume, spare := nameVolumes(s.Name, f.Path)
+		if s.declaresVolume(volume) || s.findUse(volume) == usedAsNamed {
 			volume = spare
 		}
 

@@ -155,9 +155,9 @@ func Plan(ctx context.Context, stack Stack) ([]Choice, []*Folder) {
 	p.assignVolumes(p.folders)
 
 	for _, f := range p.folders {
-		// A database refuses to initialize a folder that has any file, even Shoal's record of a delivery.
-		isBareTop := cluster.IsBareFolder(p.Name, f.Volume) && f.Subpath == "."
-		if isBareTop && !f.hasFiles() && p.findDelivery("", f).Source == "" {
+		// A clone with an empty folder must not restart the service. In a bare volume, a database would also refuse to
+		// initialize beside Shoal's record of a delivery.
+		if p.beginsEmpty(f) {
 			f.files = nil
 		}
 	}

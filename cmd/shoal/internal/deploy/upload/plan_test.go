@@ -197,8 +197,8 @@ func TestPlan(t *testing.T) {
 			"a copy that is missing here", "", "x:ro", []edit{deployed("a", cluster.CopyMount("x", "old", "/t"))},
 			"a=image old …",
 		},
-		{"a missing folder", "", "x x:ro", nil, "a=volume shop_bind-x:/t\nb=volume shop_bind-x:/t"},
-		{"an empty folder", "x/", "x", nil, "a=volume shop_bind-x:/t"},
+		{"a missing folder", "", "x x:ro", nil, "a=volume shop_files-x/files:/t\nb=volume shop_files-x/files:/t"},
+		{"an empty folder", "x/", "x", nil, "a=volume shop_files-x/files:/t"},
 		{"a folder without Git", "x/f x/a.db", "x", nil, "a=volume shop_files-x/files:/t x[a.db f]"},
 		{"a file, whatever Git says", "+f x.db", "x.db", nil, "a=volume shop_files-x_db..98b522fd/files:/t x.db[x.db]"},
 		{"the project", "+f", ".", nil, "a=volume shop_files/files:/t .[.gitignore f]"},
@@ -219,7 +219,10 @@ func TestPlan(t *testing.T) {
 		{"an empty ignored folder", "+x/f x/cache/", "x", nil, "a=volume shop_files-x/files:/t x[cache f]"},
 		{"ignored files to send", "+x/f x/a.db", "x", []edit{answers(true)}, "a=volume shop_files-x/files:/t x[a.db f]"},
 		{"ignored files to leave", "+x/f x/a.db", "x", []edit{answers(false)}, "a=volume shop_files-x/files:/t x[f]"},
-		{"an ignored folder to leave", "+f cache/a", "cache", []edit{answers(false)}, "a=volume shop_bind-cache:/t"},
+		{
+			"an ignored folder to leave", "+f cache/a", "cache", []edit{answers(false)},
+			"a=volume shop_files-cache/files:/t",
+		},
 		{
 			"a stored answer", "+x/f x/a.db", "x",
 			[]edit{remembers(cluster.Folder{Path: "x", Volume: usual.Volume, Subpath: ".", SendsIgnored: new(false)})},
@@ -236,15 +239,15 @@ func TestPlan(t *testing.T) {
 		},
 		{
 			"a writer in a reader", "x/f", "x:ro x/y", nil,
-			"a=image shop_bind-x.y:/t/y x[f]\nb=volume shop_bind-x.y:/t",
+			"a=image shop_files-x.y/files:/t/y x[f]\nb=volume shop_files-x.y/files:/t",
 		},
 		{
 			"a writer that another mount hides", "x/f", "x:ro x/n", []edit{declares(named("other"))},
-			"a=image x[f]\nb=volume shop_bind-x.n:/t",
+			"a=image x[f]\nb=volume shop_files-x.n/files:/t",
 		},
 		{
 			"a writer behind a profile", "", "x:ro",
-			[]edit{func(s *Stack) { s.InactiveBinds = []compose.Bind{{Source: "x"}} }}, "a=volume shop_bind-x:/t",
+			[]edit{func(s *Stack) { s.InactiveBinds = []compose.Bind{{Source: "x"}} }}, "a=volume shop_files-x/files:/t",
 		},
 		{
 			"a writer that has left the files", "x/f", "x:ro", []edit{mounts("z", usual)},
@@ -272,7 +275,7 @@ func TestPlan(t *testing.T) {
 		{"replicas that read", "x/f", "x:ro x", []edit{replicated(nil)}, "a=volume shop_files-x/files:/t x[f]…"},
 		{
 			"replicas that may share", "", "x", []edit{replicated(map[string]string{cluster.LabelOverlap: "true"})},
-			"a=volume shop_bind-x:/t",
+			"a=volume shop_files-x/files:/t",
 		},
 		{"replicas that have the volume", "", "x", []edit{replicated(nil), mounts("a", bare)}, "a=volume shop_bind-x:/t"},
 		{"replicas with copies", "", "x", []edit{replicated(nil), deployed("a", writableCopy)}, "has several tasks…"},

@@ -8,6 +8,11 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 )
 
+// beginsEmpty reports whether a folder is the top of its volume, and has not brought any files there.
+func (p *planner) beginsEmpty(f *Folder) bool {
+	return f.Subpath == "." && !f.hasFiles() && p.findDelivery("", f).Source == ""
+}
+
 // imitateFolder makes the volume for an empty or missing folder start as a bind of that folder would: without the
 // image's files, and with the folder's mode and owner.
 func (p *planner) imitateFolder(ctx context.Context, c *Choice, f *Folder) error {
