@@ -5,7 +5,7 @@
 //	record     what was delivered last
 //	incoming/  uploaded files that no delivery has used yet
 //	trash/     the files that recent deliveries have replaced, for a rollback
-//	replaced/  what pushes have replaced, by time; Shoal never deletes it
+//	replaced/  what pushes have replaced, and the untracked files that rollbacks have removed; Shoal never deletes it
 //
 // Version 0.7.0 gave an empty path a bare volume. It has the containers' files at its top, and the other names begin
 // with ".shoal-". Each is created only when it is needed, so the volume of a database stays empty until that starts.

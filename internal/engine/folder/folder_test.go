@@ -217,6 +217,20 @@ func TestAFileThatGitLacksIsNotDeleted(t *testing.T) {
 	x.want(files{"a": "3", "rows": "1"})
 }
 
+func TestARollbackSetsImportedFilesAside(t *testing.T) {
+	x := newFixture(t, t.TempDir(), false)
+	check(t, x.deploy("1", files{}))
+	x.pack("2", files{"upload": "only"}, func(d *filelist.Delivery) { d.Entries[1].IsTracked = false })
+	x.rollBack("2")
+	x.rollBack("1")
+	x.want(files{})
+
+	state, err := x.Answer(t.Context(), filelist.Query{Lists: []string{"upload"}, IsOfSetAside: true})
+	if check(t, err); len(state.Tree) != 1 {
+		t.Errorf("got %v set aside, want the upload", state.Tree)
+	}
+}
+
 func TestOnlyAPushReplacesAContainersFile(t *testing.T) {
 	x := newFixture(t, t.TempDir(), false)
 	check(t, x.deploy("1", files{"users": "admin"}))

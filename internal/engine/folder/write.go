@@ -196,7 +196,15 @@ func (w *writer) keepPresent(s filelist.Step) error {
 	if err != nil {
 		return err
 	}
-	return ignoreMissing(w.volume.Link(at, keptAt))
+	if err := w.volume.Link(at, keptAt); err != nil {
+		return ignoreMissing(err)
+	}
+
+	// A rollback may remove the only copy of imported data, and the trash expires.
+	if s.To.Content == filelist.Absent && !s.From.IsTracked && !w.setsAllAside {
+		return w.setAside(s.To.Path)
+	}
+	return nil
 }
 
 // preparePlaceFor returns a free path in the volume for keeping the file that a step replaces.

@@ -47,7 +47,7 @@ and stops if that would undo theirs. These commands settle the rest.`,
 changed. It asks before it overwrites a change of yours.`,
 	})
 	pull.Flags().BoolP("yes", "y", false, "Overwrite your own changes without asking")
-	pull.Flags().Bool("replaced", false, "Bring the versions that the last pushes have set aside")
+	pull.Flags().Bool("replaced", false, "Bring what pushes and rollbacks have set aside")
 
 	push := newFilesSubcommand(dockerCLI, filesCommand.push, &cobra.Command{
 		Use:   "push [OPTIONS] [PATH...]",
