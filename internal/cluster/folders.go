@@ -67,6 +67,8 @@ type Folder struct {
 	Volume string
 	// Subpath is its place in the volume's folder, which is "." for the path after which the volume is named.
 	Subpath string
+	// LocalID is for Path what [Project.DirID] is for Dir.
+	LocalID string `json:",omitempty"`
 	// SendsIgnored is true if deploys send the files that Git ignores there. It is nil until the user has decided.
 	SendsIgnored *bool `json:",omitempty"`
 }

@@ -94,6 +94,7 @@ func (d draft) checkDestructive(
 	found := append(destructive.OmittedFiles(sub.OmittedFiles), destructive.MissingFiles(sub.MissingFiles)...)
 	found = append(found, destructive.AddedFiles(sub.AddedFiles)...)
 	found = append(found, sub.findOtherProjects(ctx, before)...)
+	found = append(found, sub.findStaleBinds(ctx, before, deployed, specs)...)
 	found = append(found, destructive.Compare(had, has)...)
 	for _, old := range before.StackServices(sub.stack) {
 		if spec, stays := specs[old.Spec.Name]; stays {

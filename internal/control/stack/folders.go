@@ -21,6 +21,7 @@ import (
 	"shoal.dev/shoal/internal/control/stack/destructive"
 	"shoal.dev/shoal/internal/control/stack/history"
 	"shoal.dev/shoal/internal/control/stack/operation"
+	"shoal.dev/shoal/internal/control/stack/rollout"
 	"shoal.dev/shoal/internal/control/visible"
 	"shoal.dev/shoal/internal/lib/apierr"
 	"shoal.dev/shoal/internal/lib/filelist"
@@ -251,17 +252,107 @@ func (s *submission) findOtherProjects(ctx context.Context, snap *store.Snapshot
 
 		p := keepFoldersWithData(snap, other.Project)
 		isClone := s.IsNamedAfterFolder && (p.Signature == own.Signature || p.HasRemoteOf(own))
+		moved := slices.IndexFunc(p.Folders, func(theirs cluster.Folder) bool {
+			return theirs.LocalID != "" && slices.ContainsFunc(own.Folders, func(f cluster.Folder) bool {
+				return f.LocalID == theirs.LocalID && startsEmpty(f) && before.FindFolder(f.Path).Volume == ""
+			})
+		})
+
 		if i := slices.IndexFunc(p.Folders, startsEmpty); i >= 0 && isNew && (p.HasFolderOf(own) || isClone) {
-			refuse("to go on with that stack and its data, add -p "+other.ID,
+			refuse("if this is that project and no second site, add -p "+other.ID,
 				"the stack %s has this project's data in %s, and the new stack %s would start without it",
 				other.ID, spellPath(p.Folders[i].Path), s.stack)
 		} else if shared := findSharedPath(own, before, p); shared != "" && p.Dir != own.Dir {
 			refuse("to share them, give both a volume with the same `name`",
 				"the stack %s mounts %s too, and two stacks do not see each other's files there",
 				other.ID, spellPath(shared))
+		} else if moved >= 0 {
+			refuse("move the folder back, run 'shoal files pull' there, and move it again with its current files",
+				"the stack %s has the data of %s on the server, and the folder here has only what was deployed or pulled",
+				other.ID, path.Join(p.Dir, p.Folders[moved].Path))
 		}
 	}
 	return found
+}
+
+// findStaleBinds finds the new pairs of a host folder and another stack's lasting folder that are one path on a node.
+// The host folder never gets what containers write, so a backup of it would hold the first day's data.
+func (s *submission) findStaleBinds(
+	ctx context.Context, snap *store.Snapshot, deployed, specs rollout.Specs,
+) (found []destructive.Change) {
+	if snap.Preview(s.stack) != nil {
+		return nil
+	}
+
+	refuse := func(reader, bind, writer string) {
+		found = append(found, destructive.Change{
+			Code: check.OtherProject,
+			Kind: shoalapi.AllowNewPaths,
+			Text: fmt.Sprintf("the stack %s mounts %s, but the stack %s keeps what it writes there in a volume",
+				reader, bind, writer),
+			Advice: fmt.Sprintf("mount that volume instead, or deploy %s with --mounts bind", writer),
+		})
+	}
+
+	before, had, has := history.LoadStack(snap, s.stack).Project, listBinds(deployed), listBinds(specs)
+	added := *cmp.Or(s.Project, &cluster.Project{})
+	added.Folders = slices.DeleteFunc(slices.Clone(added.Folders), func(f cluster.Folder) bool {
+		return before.FindFolder(f.Path).Volume != ""
+	})
+
+	for other := range store.List[*cluster.Stack](snap) {
+		if other.ID == s.stack || snap.Preview(other.ID) != nil || !visible.To(ctx).SeesStack(other.ID) {
+			continue
+		}
+
+		theirs := keepFoldersWithData(snap, other.Project)
+		if bind := findBindOf(snap, theirs, slices.DeleteFunc(slices.Clone(has), strlist.Among(had))); bind != "" {
+			refuse(s.stack, bind, other.ID)
+		}
+		if len(added.Folders) == 0 {
+			continue
+		}
+		if bind := findBindOf(snap, added, listBinds(listSpecsInForce(snap, other.ID))); bind != "" {
+			refuse(other.ID, bind, s.stack)
+		}
+	}
+	return found
+}
+
+// listBinds returns the paths of the host folders that specs mount.
+func listBinds(specs rollout.Specs) (binds []string) {
+	for _, spec := range specs {
+		for _, m := range cmp.Or(spec.TaskTemplate.ContainerSpec, &swarm.ContainerSpec{}).Mounts {
+			if source := cluster.HostFolderOf(m); source != "" {
+				binds = strlist.AddSorted(binds, source)
+			}
+		}
+	}
+	return binds
+}
+
+// findBindOf returns a host folder that lies in a project's lasting folder on a node, or in the project and around that
+// folder, or "". A mount of more than the project, such as /, is not meant for its data.
+func findBindOf(snap *store.Snapshot, p cluster.Project, binds []string) string {
+	if len(binds) == 0 || len(p.Folders) == 0 || p.BindsOn != "" || p.Host == "" {
+		return ""
+	}
+
+	isHost := func(n *cluster.Node) bool { return n.Description.Hostname == p.Host }
+	if !slices.ContainsFunc(slices.Collect(store.List[*cluster.Node](snap)), isHost) {
+		return ""
+	}
+
+	for _, bind := range binds {
+		for _, f := range p.Folders {
+			_, isBelow := filelist.Below(path.Join(p.Dir, f.Path), bind)
+			_, isAbove := filelist.Below(bind, path.Join(p.Dir, f.Path))
+			if _, isInProject := filelist.Below(p.Dir, bind); isBelow || (isAbove && isInProject) {
+				return bind
+			}
+		}
+	}
+	return ""
 }
 
 // keepFoldersWithData returns a project without the folders whose volumes do not exist.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
 
 	"shoal.dev/shoal/internal/cluster"
@@ -110,6 +111,62 @@ func TestAFolderHasOneStackAndAStackOneFolder(t *testing.T) {
 				second := submission(c.stack, c.project)
 				second.IsNamedAfterFolder = !c.isNamed
 				_, err := r.stacks.SubmitStack(r.Context(), c.stack, second)
+				if want := cmp.Or(c.want, "<nil>"); !strings.Contains(fmt.Sprint(err), want) {
+					r.Errorf("got the error %v, want %q", err, want)
+				}
+			})
+		})
+	}
+}
+
+func TestNoStackGetsTheStaleFolderOfAnother(t *testing.T) {
+	for name, c := range map[string]struct {
+		bind, localID, host string
+		isFirst             bool
+		want                string
+	}{
+		"the folder":            {bind: "/a/s/data", want: "mounts /a/s/data"},
+		"a part of it":          {bind: "/a/s/data/db", want: "mounts /a/s/data/db"},
+		"its project":           {bind: "/a/s", want: "mounts /a/s,"},
+		"a bind that was first": {bind: "/a/s/data", isFirst: true, want: "mounts /a/s/data"},
+		"more than the project": {bind: "/a"},
+		"beside it":             {bind: "/a/s/conf"},
+		"a laptop's project":    {bind: "/a/s/data", host: "laptop"},
+		"a moved folder":        {localID: "7", want: "the data of /a/s/data"},
+		"another folder":        {localID: "8"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withStacks(t, func(r stackRig) {
+				submission := func(stack, localID string, m mount.Mount) shoalapi.Submission {
+					s := stackOf(part("web", 1, func(spec *swarm.ServiceSpec) {
+						spec.Name, spec.Labels[cluster.LabelStack] = stack+"_web", stack
+						spec.TaskTemplate.ContainerSpec.Mounts = []mount.Mount{m}
+					}))
+					if localID != "" {
+						node := slices.Collect(store.List[*cluster.Node](r.Store.Snapshot()))[0]
+						s.Project = &cluster.Project{Host: cmp.Or(c.host, node.Description.Hostname), Dir: "/a/" + stack}
+						s.Project.Folders = []cluster.Folder{{Path: "data", Volume: m.Source, LocalID: localID}}
+					}
+					return s
+				}
+
+				volume := mount.Mount{Type: mount.TypeVolume, Source: "s_files-data", Target: "/d"}
+				other := mount.Mount{Type: mount.TypeBind, Source: c.bind, Target: "/d", ReadOnly: true}
+				if c.bind == "" {
+					other = mount.Mount{Type: mount.TypeVolume, Source: "t_files-data", Target: "/d"}
+				}
+
+				var err error
+				if c.isFirst {
+					if _, err := r.stacks.SubmitStack(r.Context(), "t", submission("t", "", other)); err != nil {
+						r.Fatal(err)
+					}
+					r.pass()
+					_, err = r.stacks.SubmitStack(r.Context(), "s", submission("s", "7", volume))
+				} else {
+					r.submitAll(submission("s", "7", volume))
+					_, err = r.stacks.SubmitStack(r.Context(), "t", submission("t", c.localID, other))
+				}
 				if want := cmp.Or(c.want, "<nil>"); !strings.Contains(fmt.Sprint(err), want) {
 					r.Errorf("got the error %v, want %q", err, want)
 				}

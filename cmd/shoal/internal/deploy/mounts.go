@@ -97,6 +97,13 @@ func (p Project) describeProject(planned projectFiles) *cluster.Project {
 	slices.Sort(project.Mounted)
 	project.Signature = fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.Join(signed, "\n"))))
 	project.Mounted, project.Folders = slices.Compact(project.Mounted), upload.DescribeFolders(planned.folders)
+	for i, f := range project.Folders {
+		id := before.FindFolder(f.Path).LocalID // it stays while the path is missing, as after a move
+		if p.opts.Commit == nil && !p.opts.HasNoFolder {
+			id = cmp.Or(source.IdentifyFolder(filepath.Join(p.stack.Dir(), filepath.FromSlash(f.Path))), id)
+		}
+		project.Folders[i].LocalID = id
+	}
 	return project
 }
 
