@@ -268,7 +268,7 @@ func (s *submission) findOtherProjects(ctx context.Context, snap *store.Snapshot
 				other.ID, spellPath(shared))
 		} else if moved >= 0 {
 			refuse("move the folder back, run 'shoal files pull' there, and move it again with its current files",
-				"the stack %s has the data of %s on the server, and the folder here has only what was deployed or pulled",
+				"the stack %s has the data of %s on the server, and yours has only what was deployed or pulled",
 				other.ID, path.Join(p.Dir, p.Folders[moved].Path))
 		}
 	}

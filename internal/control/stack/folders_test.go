@@ -144,7 +144,8 @@ func TestNoStackGetsTheStaleFolderOfAnother(t *testing.T) {
 					}))
 					if localID != "" {
 						node := slices.Collect(store.List[*cluster.Node](r.Store.Snapshot()))[0]
-						s.Project = &cluster.Project{Host: cmp.Or(c.host, node.Description.Hostname), Dir: "/a/" + stack}
+						host := cmp.Or(c.host, node.Description.Hostname)
+						s.Project = &cluster.Project{Host: host, Dir: "/a/" + stack}
 						s.Project.Folders = []cluster.Folder{{Path: "data", Volume: m.Source, LocalID: localID}}
 					}
 					return s

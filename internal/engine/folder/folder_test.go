@@ -243,7 +243,8 @@ func TestOnlyAPushReplacesAContainersFile(t *testing.T) {
 		isRefused bool
 	}{{"admin", false}, {"ann bob", true}, {"ann", false}, {"admin", true}, {"ann bob", true}} {
 		x.pack(fmt.Sprint("pulled", i), files{"users": c.content}, pull)
-		if _, err := x.deliverAt(t.Context(), fmt.Sprint("pulled", i), "."); errors.Is(err, ErrConflict) != c.isRefused {
+		_, err := x.deliverAt(t.Context(), fmt.Sprint("pulled", i), ".")
+		if errors.Is(err, ErrConflict) != c.isRefused {
 			t.Errorf("deploy %d: got %v, want a conflict: %t", i, err, c.isRefused)
 		}
 		x.want(files{"users": "ann"})

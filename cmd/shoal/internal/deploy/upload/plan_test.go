@@ -247,7 +247,8 @@ func TestPlan(t *testing.T) {
 		},
 		{
 			"a writer behind a profile", "", "x:ro",
-			[]edit{func(s *Stack) { s.InactiveBinds = []compose.Bind{{Source: "x"}} }}, "a=volume shop_files-x/files:/t",
+			[]edit{func(s *Stack) { s.InactiveBinds = []compose.Bind{{Source: "x"}} }},
+			"a=volume shop_files-x/files:/t",
 		},
 		{
 			"a writer that has left the files", "x/f", "x:ro", []edit{mounts("z", usual)},
