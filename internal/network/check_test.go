@@ -2,6 +2,7 @@ package network_test
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -78,6 +79,15 @@ func TestDifferences(t *testing.T) {
 	}, want.Overlays[1]}
 	if got := network.Differences(want, bare); len(got) > 0 {
 		t.Errorf("differences between empty states: %v", got)
+	}
+
+	mesh := *want.Ingress
+	mesh.Ports = slices.Clone(mesh.Ports)
+	mesh.Ports[0].ServiceID, mesh.Ports[0].Target = "web", 8080
+	withTargets := want
+	withTargets.Ingress = &mesh
+	if got := network.Differences(withTargets, want); len(got) > 0 {
+		t.Errorf("differences for a node of 0.7.0: %v", got)
 	}
 
 	var got []string

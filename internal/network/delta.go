@@ -48,7 +48,9 @@ type PortDelta struct {
 	Gone bool      `json:",omitempty"`
 	Drop []Backend `json:",omitempty"`
 	Put  []Backend `json:",omitempty"`
-	// Publishing and Gap hold the port's current values, whether or not they changed.
+	// The other fields hold the port's current values, whether or not they changed.
+	ServiceID  string              `json:",omitempty"`
+	Target     uint16              `json:",omitempty"`
 	Publishing *cluster.Publishing `json:",omitempty"`
 	Gap        gap.Gap             `json:",omitzero"`
 }
@@ -238,6 +240,7 @@ func diffPorts(old, next []Port) []PortDelta {
 		}
 
 		d := PortDelta{Protocol: after.Protocol, Published: after.Published}
+		d.ServiceID, d.Target = after.ServiceID, after.Target
 		d.Publishing, d.Gap = after.Publishing, after.Gap
 		d.Drop, d.Put = diffByKey(cmp.Or(before, &Port{}).Backends, after.Backends, identity, compareBackends)
 		out = append(out, d)
@@ -267,6 +270,8 @@ func patchPorts(old []Port, deltas []PortDelta) []Port {
 		all[k] = Port{
 			Protocol:   d.Protocol,
 			Published:  d.Published,
+			ServiceID:  d.ServiceID,
+			Target:     d.Target,
 			Backends:   backends,
 			Publishing: d.Publishing,
 			Gap:        d.Gap,

@@ -110,7 +110,12 @@ func DeriveMesh(in Input) *Mesh {
 		taken[a] = true
 		m.holdAddr(t.ServiceID, a)
 		lost := nodes[t.NodeID] != nil && nodes[t.NodeID].IsDownFor(t.ID)
-		ing.Endpoints = append(ing.Endpoints, Endpoint{Addr: a, NodeID: t.NodeID, Lost: lost})
+		ing.Endpoints = append(ing.Endpoints, Endpoint{
+			Addr:      a,
+			NodeID:    t.NodeID,
+			ServiceID: t.ServiceID,
+			Lost:      lost,
+		})
 		if t.TakesConnections() && reachable[t.NodeID] && !lost {
 			m.Backends[t.ServiceID] = append(m.Backends[t.ServiceID], a)
 		}
@@ -141,14 +146,20 @@ func (m *Mesh) derivePorts(services []*cluster.Service) []Port {
 
 			taken[k] = true
 			m.holdPort(s.ID, k)
-			p := Port{Protocol: k.Protocol, Published: k.Published, Publishing: publishing}
+			p := Port{
+				Protocol:   k.Protocol,
+				Published:  k.Published,
+				ServiceID:  s.ID,
+				Target:     uint16(c.TargetPort),
+				Publishing: publishing,
+			}
 			if len(addrs) == 0 && k.Protocol == "tcp" {
 				p.Gap = s.Gap
 			}
 
 			p.Backends = slices.Grow(p.Backends, len(addrs))
 			for _, a := range addrs {
-				p.Backends = append(p.Backends, Backend{Addr: a, Port: uint16(c.TargetPort)})
+				p.Backends = append(p.Backends, Backend{Addr: a, Port: p.Target})
 			}
 
 			out = append(out, p)

@@ -7,6 +7,7 @@
 package network
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -90,6 +91,8 @@ type Endpoint struct {
 	Addr   netip.Addr
 	Addr6  netip.Addr `json:",omitzero"` // set on IPv6 networks; shares the MAC address of Addr
 	NodeID string
+	// ServiceID is set on the routing mesh, except by a manager of 0.7.0.
+	ServiceID string `json:",omitempty"`
 	// Lost means that the task's node is down, so that other nodes reset their connections to it.
 	Lost bool `json:",omitempty"`
 }
@@ -109,6 +112,9 @@ func (e Endpoint) String() string {
 type Port struct {
 	Protocol  string // "tcp", "udp" or "sctp"
 	Published uint16
+	// ServiceID and Target name the port in the service's tasks, also in those that are no backends.
+	ServiceID string `json:",omitempty"`
+	Target    uint16 `json:",omitempty"`
 	// Backends are the tasks that take new connections, sorted by address, all with the same port. If there are none,
 	// connections are reset, or wait through the Gap.
 	Backends []Backend
@@ -118,10 +124,16 @@ type Port struct {
 	Gap gap.Gap `json:",omitzero"`
 }
 
+// String implements [fmt.Stringer]. It omits ServiceID and Target, or [Differences] would blame every node of 0.7.0.
+func (p Port) String() string {
+	return fmt.Sprintf("{Protocol:%s Published:%d Backends:%+v Publishing:%v Gap:%+v}",
+		p.Protocol, p.Published, p.Backends, p.Publishing, p.Gap)
+}
+
 // Equal reports whether p and q are equal.
 func (p Port) Equal(q Port) bool {
 	return p.key() == q.key() && slices.Equal(p.Backends, q.Backends) && p.Publishing.Equal(q.Publishing) &&
-		p.Gap == q.Gap
+		p.Gap == q.Gap && p.ServiceID == q.ServiceID && p.Target == q.Target
 }
 
 // Backend is a task's port.

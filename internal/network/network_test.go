@@ -126,16 +126,24 @@ func TestDerive(t *testing.T) {
 		},
 		HostAddrs: addrs("203.0.113.9", "2001:db8::1"),
 		Endpoints: []Endpoint{
-			{Addr: addr("10.0.0.10"), NodeID: "n3"},
-			{Addr: addr("10.0.0.11"), NodeID: "n1"},
-			{Addr: addr("10.0.0.12"), NodeID: "n2", Lost: true},
-			{Addr: addr("10.0.0.13"), NodeID: "n1"},
-			{Addr: addr("10.0.0.14"), NodeID: "n1"},
-			{Addr: addr("10.0.0.15"), NodeID: "n1"},
-			{Addr: addr("10.0.0.18"), NodeID: "unnumbered"},
+			{Addr: addr("10.0.0.10"), NodeID: "n3", ServiceID: "web"},
+			{Addr: addr("10.0.0.11"), NodeID: "n1", ServiceID: "web"},
+			{
+				Addr:      addr("10.0.0.12"),
+				NodeID:    "n2",
+				ServiceID: "web",
+				Lost:      true,
+			},
+			{Addr: addr("10.0.0.13"), NodeID: "n1", ServiceID: "web"},
+			{Addr: addr("10.0.0.14"), NodeID: "n1", ServiceID: "web"},
+			{Addr: addr("10.0.0.15"), NodeID: "n1", ServiceID: "web"},
+			{Addr: addr("10.0.0.18"), NodeID: "unnumbered", ServiceID: "web"},
 		},
 		Ports: []Port{tcpPort(8080, web(80)...), tcpPort(8081), {Protocol: "udp", Published: 5353, Backends: web(53)}},
 	}
+	want.Ports[0].ServiceID, want.Ports[0].Target = "web", 80
+	want.Ports[1].ServiceID, want.Ports[1].Target = "idle", 80
+	want.Ports[2].ServiceID, want.Ports[2].Target = "web", 53
 	if d := cmp.Diff(want, Derive(in), byValue); d != "" {
 		t.Error(d)
 	}

@@ -10,7 +10,7 @@
 //
 // Read sets.go for the data that the rules look up, host.go for the rules of every host, and mesh.go and chains.go for
 // those of the routing mesh. elements.go derives the data from a [State], and write.go assembles the transactions.
-// portlists.go and egress.go enforce users' lists, each with a checkpoint.
+// portlists.go and egress.go enforce users' lists, and admission.go guards the local tasks, each with a checkpoint.
 package balance
 
 import (
@@ -76,6 +76,8 @@ type State struct {
 	Mesh6 *network.Ingress
 	// Self is this node's address on Mesh.
 	Self netip.Addr
+	// Tasks are this node's endpoints on Mesh, sorted.
+	Tasks []network.Endpoint
 
 	// PortLists says who may reach the ports that are not open to anyone, in a stable order.
 	PortLists []network.PortList

@@ -57,7 +57,7 @@ func (f *family) table() ruleset.Table {
 	t := ruleset.Table{Family: f.Number, Name: tableName}
 	t.DynamicSets = []string{f.connections.Name, f.waiting.Name, f.publishedDrops.Name, f.listenerDrops.Name}
 
-	lists := []rule.Set{f.publishedLists, f.listenerLists, f.egressLists}
+	lists := []rule.Set{f.publishedLists, f.listenerLists, f.egressLists, f.admissions}
 	for _, s := range slices.Concat(f.ofContainers(), f.ofTunnels(), f.ofMesh(), lists) {
 		t.Sets = append(t.Sets, s.Name)
 	}
@@ -75,12 +75,12 @@ func (s State) mesh(f network.Family) *network.Ingress {
 	return s.Mesh
 }
 
-// self returns this node's address on the routing mesh of family f.
-func (s State) self(f network.Family) netip.Addr {
+// meshAddr returns the counterpart in family f of an IPv4 address on the routing mesh.
+func (s State) meshAddr(f network.Family, a netip.Addr) netip.Addr {
 	if f == network.IPv6 {
-		return network.MapToSubnet(s.Self, s.Mesh.Subnet, s.Mesh6.Subnet)
+		return network.MapToSubnet(a, s.Mesh.Subnet, s.Mesh6.Subnet)
 	}
-	return s.Self
+	return a
 }
 
 // families returns the families that need rules: IPv4, plus IPv6 if a bridge, the mesh, a tunnel or a list

@@ -2,6 +2,7 @@ package balance
 
 import (
 	"encoding/binary"
+	"net/netip"
 
 	"shoal.dev/shoal/internal/network"
 	"shoal.dev/shoal/internal/network/rule"
@@ -27,13 +28,13 @@ var (
 )
 
 // answerHealthChecks returns chains whose names start with prefix, and the rules that send them the packets of
-// [State.HealthCheckers] that an allowlist has not accepted.
+// checkers that an allowlist has not accepted.
 //
 // A load balancer may also forward clients from the addresses of its health checks. So only the first segment of a
 // handshake passes. The server's kernel answers it, which is all that a TCP health check needs, but the server's
 // program never gets the connection.
-func (w writer) answerHealthChecks(prefix string, s State) (chains []namedChain, rules []rule.Rule) {
-	if w.IP != network.IPv4 || len(s.HealthCheckers) == 0 {
+func (w writer) answerHealthChecks(prefix string, checkers []netip.Prefix) (chains []namedChain, rules []rule.Rule) {
+	if w.IP != network.IPv4 || len(checkers) == 0 {
 		return nil, nil
 	}
 
@@ -54,7 +55,7 @@ func (w writer) answerHealthChecks(prefix string, s State) (chains []namedChain,
 			rule.Rule{ipv4Length.Is(headers), tcpDataOffset.Is([]byte{words << 4}), rule.Goto(handshake.name)})
 	}
 
-	for _, subnet := range w.ownSubnets(s.HealthCheckers) {
+	for _, subnet := range w.ownSubnets(checkers) {
 		rules = append(rules, rule.Rule{w.SourceWithin(subnet), rule.TCP, rule.Jump(withoutData.name)})
 	}
 	return []namedChain{handshake, withoutData}, rules

@@ -85,7 +85,7 @@ func (w writer) isolateNetworks(bridge, tunnel []byte) {
 		{rule.InName.In(w.internal), rule.Drop},
 		{rule.OutName.In(w.internal), rule.Drop},
 
-		// Packets from the tunnel were admitted by another node. They go to a local container or are dropped, so that
+		// Packets from the tunnel have passed changeAdmissions. They go to a local container or are dropped, so that
 		// they cannot loop between two nodes that disagree about where a task runs.
 		{fromTunnel, toTunnel, rule.Drop},
 		{fromTunnel, toBridges, rule.OutName.IsNot(bridge), rule.Drop},

@@ -43,7 +43,7 @@ func (w writer) addMeshRules(s State) {
 		{w.toItself, packetPort.Dispatch(w.ports)},
 	})
 
-	w.masqueradeSwarm(subnet, s.self(w.IP), bridge, tunnel)
+	w.masqueradeSwarm(subnet, s.meshAddr(w.IP, s.Self), bridge, tunnel)
 	w.AddBaseChain("mss", ruleset.Filter(ruleset.Postrouting, ruleset.Mangle), nil) // see clampSegments
 
 	// New connections per local task, for autoscaling. The first packet is counted as it enters the bridge, so each

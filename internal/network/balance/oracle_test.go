@@ -83,7 +83,7 @@ func renderChanges(s State) string {
 	for _, f := range s.families() {
 		b.WriteString(f.expand(hostChangesText))
 		if m := s.mesh(f.IP); m != nil {
-			placeholders := strings.NewReplacer("$MESH", m.Subnet.String(), "$SELF", s.self(f.IP).String())
+			placeholders := strings.NewReplacer("$MESH", m.Subnet.String(), "$SELF", s.meshAddr(f.IP, s.Self).String())
 			b.WriteString(placeholders.Replace(f.expand(changesText)))
 		}
 	}

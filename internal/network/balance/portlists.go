@@ -49,7 +49,7 @@ func (w writer) listenerCheckpoint(s State) checkpoint[subnets] {
 func (w writer) portCheckpoint(
 	s State, point uint32, port rule.Field, lists, drops rule.Set,
 ) (checkpoint[subnets], rule.Part) {
-	healthChains, healthRules := w.answerHealthChecks(lists.Name, s)
+	healthChains, healthRules := w.answerHealthChecks(lists.Name, s.HealthCheckers)
 	find := namedChain{lists.Name + "-find", append(forEachProtocol(port.Dispatch(lists)), rule.Rule{rule.Accept})}
 	check := namedChain{lists.Name + "-check", slices.Concat(
 		[]rule.Rule{{rule.Jump(find.name)}},

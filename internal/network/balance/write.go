@@ -47,6 +47,7 @@ func (t *Table) replacement(s State) *ruleset.Batch {
 		w.changeElements(familyElements{}, e.byFamily[f.IP])
 		w.changeEgress(State{}, s, s.mesh(f.IP) != nil)
 		w.changePortLists(State{}, s)
+		w.changeAdmissions(State{}, s)
 		for _, set := range f.dropSets(s) {
 			w.AddElements(set, t.countersToKeep(f, set))
 		}
@@ -67,10 +68,13 @@ func (t *Table) replacement(s State) *ruleset.Batch {
 
 // difference returns the batch that turns the ruleset for old into that for want. They must have the same rules.
 func difference(old, want State) *ruleset.Batch {
-	families := want.families()
-	old, want = withoutEqualParts(old, want)
+	b, families := &ruleset.Batch{}, want.families()
+	for _, f := range families {
+		f.in(b).changeAdmissions(old, want) // these depend on both the tasks and the ports
+	}
 
-	b, from, to := &ruleset.Batch{}, elementsOf(old), elementsOf(want)
+	old, want = withoutEqualParts(old, want)
+	from, to := elementsOf(old), elementsOf(want)
 	for _, f := range families {
 		w := f.in(b)
 		w.changeElements(from.byFamily[f.IP], to.byFamily[f.IP])

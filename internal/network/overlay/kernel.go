@@ -496,6 +496,7 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 		Mesh:      m.ingress,
 		Mesh6:     m.ingress6,
 		Self:      m.self.Addr,
+		Tasks:     m.tasks,
 		Published: k.sandboxes.publishedPorts(),
 		Direct:    k.sandboxes.directPorts(),
 		PortLists: k.portLists(m),

@@ -46,6 +46,7 @@ type mesh struct {
 	ingress  *network.Ingress // nil without a routing mesh
 	ingress6 *network.Ingress // its IPv6 side, or nil
 	self     network.Node
+	tasks    []network.Endpoint // those on this node
 	links    meshLinks
 	// routes maps each task address to its next hop. The zero address means a local task, on the default bridge.
 	routes map[netip.Addr]netip.Addr
@@ -124,6 +125,9 @@ func desiredMesh(d network.Desired, ipv6 bool, encryptErr error) *mesh {
 	for _, e := range d.Ingress.Endpoints {
 		if hop, ok := hops[e.NodeID]; ok && e.Addr.Is4() && !e.IsLostFor(d.Self) {
 			m.routes[e.Addr] = hop
+		}
+		if e.NodeID == d.Self {
+			m.tasks = append(m.tasks, e)
 		}
 	}
 
