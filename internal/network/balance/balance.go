@@ -10,7 +10,8 @@
 //
 // Read sets.go for the data that the rules look up, host.go for the rules of every host, and mesh.go and chains.go for
 // those of the routing mesh. elements.go derives the data from a [State], and write.go assembles the transactions.
-// portlists.go and egress.go enforce users' lists, and admission.go guards the local tasks, each with a checkpoint.
+// portlists.go and egress.go enforce users' lists, and admission.go and overlaps.go hold the rules of each local task.
+// Each has a checkpoint.
 package balance
 
 import (
@@ -78,6 +79,8 @@ type State struct {
 	Self netip.Addr
 	// Tasks are this node's endpoints on Mesh, sorted.
 	Tasks []network.Endpoint
+	// OverlaySubnets are those of the local tasks on Mesh, sorted.
+	OverlaySubnets []OverlaySubnet
 
 	// PortLists says who may reach the ports that are not open to anyone, in a stable order.
 	PortLists []network.PortList

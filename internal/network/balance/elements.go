@@ -189,6 +189,7 @@ func sameElements(a, b State) bool {
 		!slices.Equal(a.PortLists, b.PortLists) ||
 		!slices.Equal(a.Egress, b.Egress) ||
 		!slices.Equal(a.Tasks, b.Tasks) ||
+		!slices.Equal(a.OverlaySubnets, b.OverlaySubnets) ||
 		!slices.Equal(a.Tunnels, b.Tunnels) {
 		return false
 	}

@@ -57,7 +57,7 @@ func (f *family) table() ruleset.Table {
 	t := ruleset.Table{Family: f.Number, Name: tableName}
 	t.DynamicSets = []string{f.connections.Name, f.waiting.Name, f.publishedDrops.Name, f.listenerDrops.Name}
 
-	lists := []rule.Set{f.publishedLists, f.listenerLists, f.egressLists, f.admissions}
+	lists := []rule.Set{f.publishedLists, f.listenerLists, f.egressLists, f.admissions, f.overlaps}
 	for _, s := range slices.Concat(f.ofContainers(), f.ofTunnels(), f.ofMesh(), lists) {
 		t.Sets = append(t.Sets, s.Name)
 	}

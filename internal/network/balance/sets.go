@@ -38,7 +38,7 @@ type sets struct {
 
 	// The maps of the checkpoints, and the packets that they have dropped by port.
 	publishedLists, listenerLists, egressLists rule.Set
-	admissions                                 rule.Set
+	admissions, overlaps                       rule.Set
 	publishedDrops, listenerDrops              rule.Set
 }
 
@@ -116,6 +116,7 @@ func setsOf(f rule.Family) sets {
 		listenerLists:  rule.Set{Name: "listener-from", Key: port, Value: rule.TypeVerdict},
 		egressLists:    rule.Set{Name: "egress-to", Key: addr, Value: rule.TypeVerdict},
 		admissions:     rule.Set{Name: "admission", Key: addr, Value: rule.TypeVerdict},
+		overlaps:       rule.Set{Name: "overlap", Key: addr, Value: rule.TypeVerdict},
 		publishedDrops: drops("published-drops"),
 		listenerDrops:  drops("listener-drops"),
 	}

@@ -48,6 +48,7 @@ func (t *Table) replacement(s State) *ruleset.Batch {
 		w.changeEgress(State{}, s, s.mesh(f.IP) != nil)
 		w.changePortLists(State{}, s)
 		w.changeAdmissions(State{}, s)
+		w.changeOverlaps(State{}, s)
 		for _, set := range f.dropSets(s) {
 			w.AddElements(set, t.countersToKeep(f, set))
 		}
@@ -80,6 +81,7 @@ func difference(old, want State) *ruleset.Batch {
 		w.changeElements(from.byFamily[f.IP], to.byFamily[f.IP])
 		w.changeEgress(old, want, want.mesh(f.IP) != nil)
 		w.changePortLists(old, want)
+		w.changeOverlaps(old, want)
 	}
 
 	changeMap(b.In(tunnelTable), peers, from.peers, to.peers, rule.Number, hwAddr.encode)

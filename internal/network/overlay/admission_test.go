@@ -88,16 +88,21 @@ func TestATasksNodeClosesWhatAStaleNodeStillPublishes(t *testing.T) {
 	l.must(err)
 	defer healthCheck.Close()
 
-	// An administrator saves the firewall and loads it again, and the daemon repairs it.
-	saved := filepath.Join(t.TempDir(), "saved.nft")
-	l.must(os.WriteFile(saved, []byte("flush ruleset\n"+l.sh(home.Namespace, "nft", "list", "ruleset")), 0o600))
-	l.sh(home.Namespace, "nft", "-f", saved)
+	l.reloadFirewall(home)
 	l.sh(home.Namespace, "nft", "flush", "map", "ip", "shoal", "admission")
 	l.must(home.kernel.repair(t.Context()))
 	check("after a repair", false)
 
 	l.apply(meshPort{"tcp", 8080, []*labContainer{web}}, meshPort{"udp", 8080, []*labContainer{web}})
 	check("under a manager of 0.7.0 again", true)
+}
+
+// reloadFirewall saves the ruleset of h and loads it again, as an administrator does.
+func (l *lab) reloadFirewall(h *labHost) {
+	l.t.Helper()
+	saved := filepath.Join(l.t.TempDir(), "saved.nft")
+	l.must(os.WriteFile(saved, []byte("flush ruleset\n"+l.sh(h.Namespace, "nft", "list", "ruleset")), 0o600))
+	l.sh(h.Namespace, "nft", "-f", saved)
 }
 
 // answering returns the protocols and addresses at which a new client gets an answer from port 8080 of h.

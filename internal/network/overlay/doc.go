@@ -42,8 +42,7 @@
 // The routing mesh is routed. A task's mesh address is a second address on its interface to the default bridge, and
 // every node has a route to it, over the bridge or through shoal-vx. The node that a client connects to rewrites only
 // the destination, so the task sees the client's address. The reply must return through that node: nftables marks it,
-// and routing table 8383 sends it back into the tunnel. A table of that number in the sandbox keeps the reply out of
-// the task's overlay networks (sandbox_replies.go).
+// and routing table 8383 sends it back into the tunnel.
 //
 // # Reading order
 //

@@ -504,6 +504,7 @@ func (k *Kernel) desiredRules(m *mesh) balance.State {
 		HasIPv6:   k.ipv6,
 
 		HealthCheckers: k.healthCheckers,
+		OverlaySubnets: k.sandboxes.overlaySubnets(),
 	}
 	if m.ingress != nil {
 		s.TunnelPort = m.ingress.Port // the same for all networks of the swarm

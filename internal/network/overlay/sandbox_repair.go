@@ -161,14 +161,9 @@ func (sb *sandbox) linksIntact() (bool, error) {
 			return false, nil
 		}
 
-		if via != bridgeEP {
-			continue
-		}
-		if gw != linkLocalGateway.Addr() && !hasRoute[linkPrefix{index, prefixOf(singleIPNet(gw))}] {
+		needsGatewayRoute := via == bridgeEP && gw != linkLocalGateway.Addr()
+		if needsGatewayRoute && !hasRoute[linkPrefix{index, prefixOf(singleIPNet(gw))}] {
 			return false, nil
-		}
-		if ok, err := hasReplyRoute(h, a); !ok {
-			return false, err
 		}
 	}
 

@@ -413,10 +413,6 @@ func (set *sandboxSet) ensureDefaultRoute(f network.Family, sb *sandbox, nl *net
 				return fmt.Errorf("route to %s: %w", gw, err)
 			}
 		}
-
-		if err := ensureReplyRoute(nl, meshAddrs[i], *route); err != nil {
-			return err
-		}
 	}
 
 	if err := nl.RouteReplace(route); err != nil {
