@@ -2,6 +2,7 @@ package stack_test
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -54,12 +55,19 @@ func TestAServiceWithAnIdleRestrictionStaysOperable(t *testing.T) {
 	})
 }
 
-func TestADeployCannotMakeANetworkInternal(t *testing.T) {
+func TestADeployCannotChangeANetworkInPlace(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		s := stackOf(part("web", 1))
 		s.Networks = []network.CreateRequest{
 			{Name: "s_back", Driver: "overlay", Labels: map[string]string{cluster.LabelStack: "s"}},
 		}
+		r.submitAll(s)
+
+		s.Networks[0].IPAM = &network.IPAM{Config: []network.IPAMConfig{{Subnet: netip.MustParsePrefix("10.9.0.0/24")}}}
+		r.wantRefusal(r.Context(), s, "cannot get the subnet 10.9.0.0/24")
+
+		s.Networks[0].Name = "s_new"
+		r.submitAll(s)
 		r.submitAll(s)
 
 		s.Networks[0].Internal = true

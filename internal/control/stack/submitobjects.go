@@ -129,6 +129,15 @@ func (d draft) storeNetwork(ctx context.Context, sub *submission, r network.Crea
 				"give the network a new name", r.Name)
 	}
 
+	for _, wanted := range cmp.Or(r.IPAM, &network.IPAM{}).Config {
+		isSame := func(c swarm.IPAMConfig) bool { return c.Subnet.Masked() == wanted.Subnet.Masked() }
+		isUsed := wanted.Subnet.Addr().Is4() || (wanted.Subnet.IsValid() && n.Spec.IPv6Enabled)
+		if isUsed && !slices.ContainsFunc(n.Subnets(), isSame) && sub.cause == transition.Deploy {
+			return apierr.Refusal("network %s cannot get the subnet %s in place: give the network a new name",
+				r.Name, wanted.Subnet)
+		}
+	}
+
 	for _, setting := range []struct {
 		key        string
 		have, want bool
