@@ -76,10 +76,12 @@ type Submission struct {
 	IsForCommand bool `json:",omitempty"`
 	// RunsJobs runs unchanged jobs again, as Docker's deploy does.
 	RunsJobs bool `json:",omitempty"`
-	// Recreates gives new containers also to the services that have not changed, except for jobs and for those that
-	// have finished their work. If RecreatesOnly has full names, it concerns just those services, finished or not.
-	Recreates     bool     `json:",omitempty"`
-	RecreatesOnly []string `json:",omitempty"`
+	// Named has the full names of the services that the user has named. Those that have ended run again, unless they
+	// have a schedule.
+	Named []string `json:",omitempty"`
+	// Recreates gives new containers also to the services that have not changed: to those of Named, or else to all
+	// that have not finished their work. It does not concern jobs.
+	Recreates bool `json:",omitempty"`
 	// TakesRejected lets a followed tag resolve to a digest that was rolled back.
 	TakesRejected bool `json:",omitempty"`
 	// Allow names the [DestructiveKinds] that only warn. With OnlyWarns all do, unless the stack is protected.

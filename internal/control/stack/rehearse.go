@@ -240,7 +240,7 @@ func (d draft) rehearseService(ctx context.Context, sub *submission, r *cluster.
 		}
 
 		c.Spec.TaskTemplate.ForceUpdate = old.Spec.TaskTemplate.ForceUpdate
-		planRepeat(snap, c, old, sub.RunsJobs)
+		planRepeat(snap, c, old, sub.RunsJobs, slices.Contains(sub.Named, c.Name))
 		sub.repeatMigrations(c)
 		if sub.recreates(snap, old) && !cluster.IsStopped(c.Spec) {
 			c.Spec.TaskTemplate.ForceUpdate++
@@ -298,19 +298,22 @@ func (s *submission) recreates(snap *store.Snapshot, service *cluster.Service) b
 	switch {
 	case !s.Recreates, cluster.IsJob(&service.Spec), cluster.Scheduled(&service.Spec):
 		return false
-	case len(s.RecreatesOnly) > 0:
-		return slices.Contains(s.RecreatesOnly, service.Spec.Name)
+	case len(s.Named) > 0:
+		return slices.Contains(s.Named, service.Spec.Name)
 	}
 	return service.SpecInForce() == nil || !history.HasFinishedItsWork(snap, service)
 }
 
-// planRepeat makes a deploy try again what has failed in a service, even if its spec stays.
-func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Service, runsJobs bool) {
+// planRepeat makes a deploy try again what has failed in a service, and run a named service again that has ended, even
+// if its spec stays.
+func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Service, runsJobs, isNamed bool) {
 	s := new(status.FromRecords(snap, old).Service)
 	if cluster.Scheduled(&s.Spec) {
 		s = &old.Service // its runs are no part of a deploy
 	}
-	c.Repeats = status.UpdateFailed(s) || transition.IsRollback(old) || runsJobs && cluster.IsJob(&s.Spec)
+	isDueAgain := isNamed && !cluster.IsStopped(c.Spec) && history.HasFinishedItsWork(snap, old)
+	repeatsJob := (runsJobs || isDueAgain) && cluster.IsJob(&s.Spec)
+	c.Repeats = status.UpdateFailed(s) || transition.IsRollback(old) || repeatsJob
 
 	// Docker's deploy leaves a task that has failed for good, unless others wait for it.
 	restart := cmp.Or(s.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
@@ -318,7 +321,7 @@ func planRepeat(snap *store.Snapshot, c *cluster.ServiceChange, old *cluster.Ser
 	hasStopped := status.HasUpdateState(s, swarm.UpdateStatePaused, swarm.UpdateStateRollbackPaused) ||
 		rollout.HasAbandonedSlot(snap, old)
 	needsNewTasks := isWanted && hasStopped || !c.IsAwaited && history.IsStoppedServer(snap, old)
-	needsNewTasks = (needsNewTasks && !status.RestartsAlways(s)) || hasUsedUpAttempts(snap, old)
+	needsNewTasks = (needsNewTasks && !status.RestartsAlways(s)) || hasUsedUpAttempts(snap, old) || isDueAgain
 	switch {
 	case !needsNewTasks, cluster.IsJob(&s.Spec):
 	case cluster.KeepsFiles(&old.Spec) && !c.IsAwaited && !status.UpdateFailed(&old.Service):

@@ -109,8 +109,10 @@ func TestSharedFolder(t *testing.T) {
 	p.waitForPage("/", "one")
 	p.waitForPage("/app.css", "red")
 
-	if got := compose("up", "setup"); !strings.Contains(got, "set up") {
-		t.Errorf("up setup printed %s, want the service's output", got)
+	for run := 1; run <= 2; run++ {
+		if got := compose("up", "setup"); strings.Count(got, "set up") != run {
+			t.Errorf("up setup printed %s, want the output of %d runs", got, run)
+		}
 	}
 }
 

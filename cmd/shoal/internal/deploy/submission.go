@@ -68,9 +68,9 @@ func (p Project) newSubmission(why purpose, c consent) (shoalapi.Submission, err
 		sub.PlannedOn = new(deployed.Latest(p.before.State).Number)
 	}
 
-	if sub.Recreates {
+	if !p.opts.IsForCommand && !p.opts.onlyCompares {
 		for _, name := range p.opts.Services {
-			sub.RecreatesOnly = append(sub.RecreatesOnly, p.stack.Name+"_"+name)
+			sub.Named = append(sub.Named, p.stack.Name+"_"+name)
 		}
 	}
 

@@ -170,18 +170,19 @@ func (p *planner) isNamed(s *cluster.Service) bool {
 	return slices.ContainsFunc(p.request.Services, func(name string) bool { return p.graph.find(name) == s })
 }
 
-// keepLasting returns the services that are meant to keep running. One that is done, such as a migration, counts only
-// if it is named.
+// keepLasting returns the services without the jobs. A stop leaves out those that are done, and a start or a restart
+// the migrations that are done, unless they are named.
 func (p *planner) keepLasting(services []*cluster.Service) (lasting []*cluster.Service) {
-	progress := newProgress(p.State)
+	progress, migrations := newProgress(p.State), p.graph.findMigrations()
 	for _, s := range services {
+		staysDone := (p.request.Kind == cluster.OperationStop || migrations[s.ID]) && !p.isNamed(s)
 		switch isJob := cluster.IsJob(&s.Spec); {
 		case isJob && p.isNamed(s):
 			run := shoalapi.Remedy{Action: shoalapi.ActionRunJob, Targets: []string{s.Spec.Name}}
 			p.find(check.NamedJob, run, "%s is a job", p.shorten(s))
 		case cluster.Scheduled(&s.Spec):
 			p.find(check.ScheduledJob, shoalapi.Remedy{}, "%s keeps to its schedule", p.shorten(s))
-		case !isJob && (p.isNamed(s) || !progress.isDone(s)):
+		case !isJob && (!staysDone || !progress.isDone(s)):
 			lasting = append(lasting, s)
 		}
 	}
