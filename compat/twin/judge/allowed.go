@@ -68,7 +68,7 @@ var Allowed = []*Allowance{
 		allows:    allowLateEdit,
 	},
 	{
-		Topic:     "`restart` after such an edit",
+		Topic:     "`restart` after such an edit, or that of a secret or config",
 		Docker:    "Applies it",
 		Shoal:     "Is refused until you deploy",
 		InCompose: true,
@@ -117,8 +117,8 @@ var Allowed = []*Allowance{
 	{
 		Topic:  "A service that has run once, and is unchanged",
 		Docker: "Runs again at each command that includes it",
-		Shoal: "Runs again after a change, by `compose start SERVICE`, or if " +
-			"[a dependency needs it](../guides/migrations.md)",
+		Shoal: "Runs again if it is named, or [a dependency needs it](../guides/migrations.md). " +
+			"`start` and `restart` leave out only migrations",
 		InCompose: true,
 		allows:    allowFinishedJob,
 		Lines:     `data:/data/seeds: row (row => row|row row => row row)`,
@@ -140,10 +140,18 @@ var Allowed = []*Allowance{
 	},
 	{
 		Topic:     "`compose run`",
-		Docker:    "Uses the file's settings, and new volumes in place of those without a name",
-		Shoal:     "Uses the deployed settings, and all volumes of the first replica",
+		Docker:    "Has new volumes in place of those without a name",
+		Shoal:     "Has all volumes of the first replica",
 		InCompose: true,
-		allows:    allowDeployedOneOff,
+		allows:    allowVolumesInOneOff,
+	},
+	{
+		Topic:       "`compose run` with settings or files that are not deployed",
+		Docker:      "Uses them",
+		Shoal:       "Is refused, also for a dependency's",
+		InCompose:   true,
+		allows:      allowRefusedOneOff,
+		endsHistory: true,
 	},
 	{
 		Topic:     "`./` mounts, after `up` from another clone",

@@ -108,6 +108,8 @@ func TestCompare(t *testing.T) {
 
 		// No rule applies without the occasion that its row names.
 		{"service j job; up; push; pull; up", "j runs = 1", "", "skipped: a job after up"},
+		{"service j job; up; up j", "j runs = 1", "", "skipped: a job after up"},
+		{"service j job; up; restart", "j runs = 1", "", "skipped: a job after restart"},
 		{"service j job; service web needs=j; run web", "j runs = 1", "", "skipped: a job after run"},
 		{volume + "write web f; down; up", "", "web file /own/f = web@4", "extra in the container after down and up"},
 		{folder + "remove data/f; commit; clone; up", "", file + "user@1", "extra in a ./ folder after clone and up"},

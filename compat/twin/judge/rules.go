@@ -166,13 +166,15 @@ func isInAnonymousVolume(state *history.State, d Difference) bool {
 	return isMounted && mount.Source == ""
 }
 
-func allowDeployedOneOff(state *history.State, d Difference) bool {
-	isOneOff := d.Fact.Subject() != d.Fact.Service()
-	if d.Kind == OtherRelease {
-		service := state.FindService(d.Fact.Service())
-		return isOneOff && service.Options["release"] != service.Running().Options["release"]
+func allowRefusedOneOff(state *history.State, d Difference) bool {
+	isChanged := func(s *history.Service) bool {
+		return s.Options["release"] != s.Running().Options["release"] || s.MountsAny(s.Pending)
 	}
+	return d.Kind == Refused && state.Step().Verb() == "run" && slices.ContainsFunc(state.Services(), isChanged)
+}
 
+func allowVolumesInOneOff(state *history.State, d Difference) bool {
+	isOneOff := d.Fact.Subject() != d.Fact.Service()
 	isFromOneOff := func(mark history.Mark) bool { return !mark.IsWork() && state.Past[mark.Step()-1].Verb() == "run" }
 	return d.Kind == Extra && isInAnonymousVolume(state, d) && (isOneOff || all(d.Marks, isFromOneOff))
 }
@@ -192,8 +194,14 @@ func allowFinishedJob(state *history.State, d Difference) bool {
 	}
 
 	job, since := state.FindService(d.Fact.Service()), state.ListVerbsSinceUp()
-	if state.Step().Verb() != "up" {
-		return job.DeployedAt > 0 && !slices.Equal(state.Step(), history.Step{"start", job.Name})
+	waitsForIt := func(s *history.Service) bool { return s.Running().Options["needs"] == job.Name }
+	switch verb := state.Step().Verb(); {
+	case slices.Contains(state.Step().Args(), job.Name):
+		return false
+	case verb == "start", verb == "restart":
+		return job.DeployedAt > 0 && slices.ContainsFunc(state.Services(), waitsForIt)
+	case verb != "up":
+		return job.DeployedAt > 0
 	}
 
 	hasNewImage := slices.Contains(since, "pull") || (job.Has("build") && slices.Contains(since, "edit"))

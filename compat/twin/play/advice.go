@@ -82,7 +82,7 @@ var (
 	advisedFlag = regexp.MustCompile(`--allow [a-z-]+(,[a-z-]+)*|--yes|add -p \w+`)
 	advisedName = regexp.MustCompile(`^add -p (\w+)`)
 	// givesUpFiles matches the refusals whose commands lead to another result than Docker's, as they say.
-	givesUpFiles   = regexp.MustCompile(`do not see each other's files|To send yours`)
+	givesUpFiles   = regexp.MustCompile(`do not see each other's files|To send yours|To use the deployed settings`)
 	advisedCommand = regexp.MustCompile(`(?m)(?:^ +|: )(shoal [^\n]+)$`)
 )
 

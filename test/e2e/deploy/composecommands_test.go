@@ -52,7 +52,7 @@ func TestComposeCommandsOfAnOperator(t *testing.T) {
 	compose := func(want, args string) {
 		t.Helper()
 		out, err := o.ClientCommand(strings.Fields("compose " + args)...).CombinedOutput()
-		warnsWrongly := strings.Contains(string(out), "this folder") && !strings.HasPrefix(want, "web: ")
+		warnsWrongly := strings.Contains(string(out), "this folder") && !strings.Contains(want, "this folder")
 		if err != nil || !strings.Contains(string(out), want) || warnsWrongly {
 			t.Errorf("compose %s: got %v and %s, want %q and no other difference", args, err, out, want)
 		}
@@ -73,12 +73,12 @@ func TestComposeCommandsOfAnOperator(t *testing.T) {
 	compose("hook\n"+strings.Repeat("start ok\nstop ok\n", 3)+"hook\nstart ok\n", "exec storefront cat /data/log")
 
 	write("code", "version-2")
-	compose("web: image", "run --rm web grep version-1 /code")
+	compose("lacks changes in this folder", "run --rm web grep version-1 /code")
 	compose("", "build")
 	compose("version-2", "run --rm web cat /code")
 	o.Want(0, "version-1", "exec", "storefront", "cat", "/code")
 	write("conf", "two")
-	compose("web: volumes", "run --rm web grep version-2 /code")
+	o.Want(1, "web: volumes", "compose", "run", "--rm", "web", "true")
 	compose("db: busybox:latest is up to date", "pull")
 	compose("is live", "up -d")
 

@@ -2,6 +2,7 @@ package swarm
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -190,7 +191,11 @@ func listLaterActions() []laterAction {
 		restore,
 		{name: "Git", builds: true, run: (*team).deployFromGit},
 		{name: "compose run", builds: true, run: func(t *team) error {
-			return t.compose(t.edit(), "run", "--build", "host", "sleep", "1s")
+			err := t.compose("run", "--build", "host", "sleep", "1s")
+			if strings.Contains(fmt.Sprint(err), "host: environment\n") { // the operator's value is not deployed
+				return nil
+			}
+			return err
 		}},
 		{name: "compose run after the value is undone", builds: true, run: (*team).runEarlierBuild},
 		{name: "image update", run: (*team).pushTag},
@@ -211,22 +216,24 @@ func (t *team) deployFromGit() error {
 	return t.try(asOperator, "stack", "sync", stackName)
 }
 
-func (t *team) compose(file string, args ...string) error {
+// compose runs a command with the files of the admin's last deploy.
+func (t *team) compose(args ...string) error {
 	if strings.Contains(t.input.keys, withoutTasks) { // a one-off command is a task too
 		return nil
 	}
+
+	file := filepath.Join(t.world.opts.Dir, "user", "2", "compose.yaml")
 	return t.try(asAdmin, append([]string{"compose", "-p", stackName, "-f", file}, args...)...)
 }
 
 // runEarlierBuild leaves the operator's value only in an image, and then runs that.
 func (t *team) runEarlierBuild() error {
-	file := t.edit()
-	if err := t.compose(file, "build"); err != nil {
+	if err := t.compose("build"); err != nil {
 		return err
 	}
 
 	t.admin("env", "set", "--no-deploy", "-p", stackName, "V="+t.input.meant)
-	return t.compose(file, "run", "host", "sleep", "1s")
+	return t.compose("run", "host", "sleep", "1s")
 }
 
 func (t *team) pushTag() error {

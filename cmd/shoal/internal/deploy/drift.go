@@ -1,9 +1,13 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
+
+	"github.com/docker/cli/cli/compose/convert"
 
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/build"
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/deployed"
@@ -25,9 +29,12 @@ type Drift struct {
 	Keys []string
 	// Files lists its ./ mounts whose files differ.
 	Files []string
-	// Image is the image that a deploy would give the service.
-	Image string
+	// Image is the image that a deploy would give the service, and ImageName what the files call it.
+	Image, ImageName string
 }
+
+// ErrNotCompared means that the swarm has made no copy of its state for a comparison.
+var ErrNotCompared = errors.New("the swarm has not started a dry run")
 
 // FindDrift returns the services that a deploy would create or change and, unless opts name services, the orphans. It
 // prints, builds and uploads nothing, and does not run the commands of secrets.
@@ -47,7 +54,7 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 		return err
 	})
 	if !isCompared {
-		return nil, err
+		return nil, cmp.Or(err, ErrNotCompared)
 	}
 
 	var all []Drift
@@ -69,7 +76,7 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 		}
 		if spec, isSubmitted := specsByName(p.stack.Services)[change.Name]; isSubmitted {
 			p.images().usePulledImage(&spec, true)
-			drift.Image = cluster.ImageOf(&spec)
+			drift.Image, drift.ImageName = cluster.ImageOf(&spec), spec.Labels[convert.LabelImage]
 		}
 
 		for _, c := range binds {
@@ -85,10 +92,10 @@ func FindDrift(ctx context.Context, cli *dryrun.Cli, opts Options) ([]Drift, err
 	return all, nil
 }
 
-// readDeployed reads what the swarm has of the stack. A comparison of some services needs only their specs, and those
-// of [listFileSharers].
+// readDeployed reads what the swarm has of the stack. A comparison of some services without their dependencies needs
+// only their specs, and those of [listFileSharers].
 func readDeployed(ctx context.Context, cli *dryrun.Cli, opts Options) (deployed.Stack, error) {
-	if opts.onlyCompares && len(opts.Services) > 0 {
+	if opts.onlyCompares && len(opts.Services) > 0 && opts.SkipsDependencies {
 		return observe.ReadPart(ctx, cli, opts.Stack, opts.Services)
 	}
 	return observe.ReadStack(ctx, cli, opts.Stack)
@@ -137,7 +144,11 @@ func listChangedKeys(fields []shoalapi.DryRunField) (keys []string) {
 			continue
 		}
 
-		if key, _, _ := strings.Cut(field.Path, "["); !slices.Contains(keys, key) {
+		key, _, _ := strings.Cut(field.Path, "[")
+		if key == "deploy.placement.platforms" || strings.Contains(field.Path, labelBuildContext) {
+			key = "image" // they come with it
+		}
+		if !slices.Contains(keys, key) {
 			keys = append(keys, key)
 		}
 	}

@@ -192,21 +192,28 @@ func findPending(ctx context.Context, cli command.Cli, opts Options) (pendingIma
 	return readPending(cli, opts, before)
 }
 
-// FindPendingImage returns the image that this folder has built or pulled for a service, given by its full name, and
-// has not deployed yet. It returns "" if there is none.
-func FindPendingImage(ctx context.Context, cli command.Cli, opts Options, service string) (string, error) {
+// FindPendingImage returns the image that this folder has built or pulled for a service, and has not deployed yet, or
+// "" for the deployed one. As in Compose, an image's name stands for its last build or pull. It fails if the files
+// name an image that has had neither.
+func FindPendingImage(ctx context.Context, cli command.Cli, opts Options, drift Drift) (string, error) {
 	pending, err := findPending(ctx, cli, opts)
 	if err != nil {
 		return "", err
 	}
 
-	image := pending.byService[service].Image
-	if image == pending.before.Image(service) {
+	service := pending.stack + "_" + drift.Service
+	entry, deployedName := pending.byService[service], pending.before.Services[service].Spec.Labels[convert.LabelImage]
+	name, image := cmp.Or(drift.ImageName, deployedName), entry.Image
+	switch {
+	case name != deployedName && image != drift.Image:
+		return "", fmt.Errorf("the command did not run: %s has the image %s here, which is not deployed.\n"+
+			"To use that image, run 'shoal compose pull' first, or add --build", drift.Service, name)
+	case image == pending.before.Image(service), entry.PulledAs != "" && entry.PulledAs != name:
 		return "", nil
 	}
 
 	// The swarm keeps no record of a pull, so removing the variable would hide who has chosen the image.
-	if number := pending.byService[service].VariablesNumber; number != 0 {
+	if number := entry.VariablesNumber; number != 0 {
 		stored, err := VariableStore{Cli: cli, Stack: pending.stack}.Fetch(ctx, false)
 		if err != nil || stored.Number != number {
 			return "", cmp.Or(err, fmt.Errorf("the stored variables have changed since the last pull of %s:\n"+

@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,33 +32,33 @@ func warnOfFolderDrift(ctx context.Context, cli *dryrun.Cli, stack string) {
 		suggestsDeploy: true,
 	}
 	if p.find() == nil && p.name == stack {
-		p.warnOfDrift(ctx, nil, "", "")
+		p.warnOfDrift(ctx, nil, "")
 	}
 }
 
-// warnOfDrift says how the folder differs from the deployed services with these names, or else from all. usedImage is
-// an image that the command uses although it is not deployed, and consequence a sentence on what it does otherwise.
-func (p *project) warnOfDrift(ctx context.Context, names []string, usedImage, consequence string) {
+// warnOfDrift says how the folder differs from the deployed services with these names, or else from all. consequence is
+// a sentence on what the command does about that.
+func (p *project) warnOfDrift(ctx context.Context, names []string, consequence string) {
 	drifts, err := p.findDrift(ctx, names)
-	p.printDrift(ctx, names, p.describeDrift(drifts, usedImage), err, consequence)
+	p.printDrift(ctx, names, p.describeDrift(drifts), err, consequence)
 }
 
 // restartConsequence is what a warning about the folder's changes says of a restart.
 const restartConsequence = "A restart does not apply the folder. "
 
-// mayMountFolder reports whether the project has ./ mounts, or may have. It asks the swarm nothing.
+// mayMountFolder reports whether the project has ./ mounts, secrets or configs, or may have. It asks the swarm nothing.
 func (p *project) mayMountFolder() bool {
 	if !p.hasFolder() {
 		return false
 	}
 
 	outline, err := compose.ReadOutline(p.files)
-	return err != nil || outline.MountsProject()
+	return err != nil || outline.MountsProject() || len(outline.Keys("secrets"))+len(outline.Keys("configs")) > 0
 }
 
 // checkRestart refuses to restart services whose files here differ from the deployed ones, since people edit a file
 // and restart in order to apply it. It warns of the folder's other changes.
-func (p *project) checkRestart(ctx context.Context, r shoalapi.OperationRequest, isOfSome bool) error {
+func (p *project) checkRestart(ctx context.Context, r shoalapi.OperationRequest) error {
 	if p.cli.InDryRun() {
 		return nil
 	}
@@ -68,8 +69,8 @@ func (p *project) checkRestart(ctx context.Context, r shoalapi.OperationRequest,
 	}
 
 	restarted := p.listRestarted(plan)
-	var compared, edited, paths []string // without names, the whole stack is compared
-	if isOfSome {
+	var compared, edited, files []string // without names, the whole stack is compared
+	if len(r.Services) > 0 {
 		compared = restarted
 	}
 
@@ -79,19 +80,24 @@ func (p *project) checkRestart(ctx context.Context, r shoalapi.OperationRequest,
 	}
 
 	for _, drift := range drifts {
+		for _, key := range drift.Keys {
+			if strings.HasPrefix(key, "secrets") || strings.HasPrefix(key, "configs") {
+				drift.Files = append(drift.Files, "the "+key+" of "+drift.Service)
+			}
+		}
 		if len(drift.Files) > 0 && slices.Contains(restarted, drift.Service) {
-			edited, paths = append(edited, drift.Service), append(paths, drift.Files...)
+			edited, files = append(edited, drift.Service), append(files, drift.Files...)
 		}
 	}
 	if len(edited) == 0 {
-		p.printDrift(ctx, compared, p.describeDrift(drifts, ""), err, restartConsequence)
+		p.printDrift(ctx, compared, p.describeDrift(drifts), err, restartConsequence)
 		return nil
 	}
 
-	slices.Sort(paths)
+	slices.Sort(files)
 	refusal := fmt.Sprintf("nothing was restarted: you have changed %s since the last deploy, and a restart would not "+
 		"apply that. To restart all the same, do so from another folder, with -p %s.",
-		text.List(slices.Compact(paths)), p.name)
+		text.List(slices.Compact(files)), p.name)
 	up := append(advice.Command{"compose", "up", "-d", "--no-deps"}, edited...)
 	return fmt.Errorf("%s\nTo apply your files:\n  %s", progress.Wrap(refusal, "  "), up)
 }
@@ -106,7 +112,7 @@ func (p *project) listRestarted(plan shoalapi.OperationPlan) (names []string) {
 
 func (p *project) printDrift(ctx context.Context, names, lines []string, err error, consequence string) {
 	switch {
-	case errdefs.IsPermissionDenied(err): // a viewer may not see the deployed values
+	case errdefs.IsPermissionDenied(err), errors.Is(err, deploy.ErrNotCompared): // a viewer may not see the values
 		return
 	case err != nil:
 		warning := "WARNING: cannot compare this folder with what is deployed: " + findFirstMessage(err)
@@ -146,9 +152,9 @@ func (p *project) findDrift(ctx context.Context, names []string) ([]deploy.Drift
 	return deploy.FindDrift(ctx, p.cli, opts)
 }
 
-func (p *project) describeDrift(drifts []deploy.Drift, usedImage string) (lines []string) {
+func (p *project) describeDrift(drifts []deploy.Drift) (lines []string) {
 	for _, drift := range drifts {
-		keys := slices.DeleteFunc(drift.Keys, func(key string) bool { return key == "image" && drift.Image == usedImage })
+		keys := drift.Keys
 		if drift.IsNew {
 			keys = []string{"not deployed"}
 		}

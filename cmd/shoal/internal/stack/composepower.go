@@ -76,7 +76,13 @@ func (p *project) operate(
 func (p *project) newStartCommand() *cobra.Command {
 	cmd := p.newPowerCommand("start", "Start stopped services, after their dependencies",
 		func(ctx context.Context, _ *pflag.FlagSet, names []string) error {
-			return p.operate(ctx, cluster.OperationStart, names, nil)
+			err := p.operate(ctx, cluster.OperationStart, names, nil)
+
+			// A refusal would keep the stack down after a failed deploy, whose files the folder still has.
+			if err == nil && p.mayMountFolder() {
+				p.warnOfDrift(ctx, nil, "A start does not apply the folder. ")
+			}
+			return err
 		})
 	cmd.Flags().Bool("wait", true, "Accepted for compatibility; the command always waits")
 	p.addWaitTimeoutFlag(cmd.Flags())
@@ -100,7 +106,7 @@ func (p *project) newRestartCommand() *cobra.Command {
 			// Only changed files prevent a restart, so no other project waits for the comparison.
 			comparesFirst := p.mayMountFolder()
 			if comparesFirst {
-				if err := p.checkRestart(ctx, r, len(names) > 0); err != nil {
+				if err := p.checkRestart(ctx, r); err != nil {
 					return err
 				}
 			}
@@ -118,7 +124,7 @@ func (p *project) newRestartCommand() *cobra.Command {
 				if len(names) > 0 {
 					restarted = p.listRestarted(plan)
 				}
-				p.warnOfDrift(ctx, restarted, "", restartConsequence)
+				p.warnOfDrift(ctx, restarted, restartConsequence)
 			}
 			return p.operator().follow(ctx, plan)
 		})
@@ -183,7 +189,7 @@ func (p *project) signalServices(ctx context.Context, names []string, signal str
 
 	// People edit a mounted file, and then tell the program to reload it.
 	if p.mayMountFolder() {
-		p.warnOfDrift(ctx, names, "", "A signal does not apply the folder. ")
+		p.warnOfDrift(ctx, names, "A signal does not apply the folder. ")
 	}
 
 	for _, t := range tasks {

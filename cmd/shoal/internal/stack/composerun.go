@@ -2,6 +2,7 @@ package stack
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"shoal.dev/shoal/cmd/shoal/internal/deploy/load/compose"
 	"shoal.dev/shoal/cmd/shoal/internal/dryrun"
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/lib/strlist"
 )
 
 func (p *project) newRunCommand() *cobra.Command {
@@ -26,7 +28,8 @@ func (p *project) newRunCommand() *cobra.Command {
 		Long: `Run a command in a new task of a service, after starting its dependencies.
 
 The task has the service's deployed settings, and the image of a preceding
-'build' or 'pull' in this folder. Shoal warns if the folder has other changes.`,
+'build' or 'pull' in this folder. The command is refused if your files or
+variables give the service or its dependencies other settings.`,
 		Args: cli.RequiresMinArgs(1),
 		RunE: p.runOneOff,
 	})
@@ -84,13 +87,13 @@ func (p *project) prepareRun(ctx context.Context, flags *pflag.FlagSet, name str
 
 	service := all[p.name+"_"+name]
 	isIdle, err := p.isOnlyForCommands(ctx, service)
-	switch {
+	switch hasFiles := len(p.files.Files) > 0; {
 	case err != nil:
-	case isIdle && len(p.files.Files) > 0:
+	case isIdle && hasFiles:
 		opts.SkipsDependencies = isSet(flags, "no-deps")
 		err = p.deployForRun(ctx, opts, len(all) > 0)
-	case p.hasFolder() || isSet(flags, "build"):
-		image, err = p.chooseRunImage(ctx, opts, isSet(flags, "build"))
+	case hasFiles || isSet(flags, "build"):
+		image, err = p.chooseRunImage(ctx, opts, flags)
 	}
 
 	if image != "" && hasVolumes(all) {
@@ -150,6 +153,12 @@ func (p *project) deployForRun(ctx context.Context, opts deploy.Options, isStack
 		}
 	}
 
+	if isStackDeployed && !opts.SkipsDependencies {
+		if _, err := p.compareForRun(ctx, opts); err != nil {
+			return err
+		}
+	}
+
 	submitted, err := deploy.Start(ctx, p.cli, opts)
 	if err != nil {
 		return err
@@ -157,27 +166,69 @@ func (p *project) deployForRun(ctx context.Context, opts deploy.Options, isStack
 	return submitted.Wait(ctx)
 }
 
-// chooseRunImage returns the image that this folder has built or pulled for a deployed service, or "". It warns about
-// the folder's other changes.
-func (p *project) chooseRunImage(ctx context.Context, opts deploy.Options, buildsFirst bool) (string, error) {
-	if buildsFirst {
+// chooseRunImage returns the image that this folder has built or pulled for a deployed service, or "". It refuses the
+// folder's other changes.
+func (p *project) chooseRunImage(ctx context.Context, opts deploy.Options, flags *pflag.FlagSet) (string, error) {
+	if isSet(flags, "build") {
 		if err := deploy.Build(ctx, p.cli, opts); err != nil {
 			return "", err
 		}
 		daemon.DropReadAhead(ctx)
 	}
 
-	opts.IsQuiet = true
-	image, err := deploy.FindPendingImage(ctx, p.cli, opts, p.name+"_"+opts.Services[0])
+	opts.IsQuiet, opts.SkipsDependencies = true, isSet(flags, "no-deps")
+	drift, err := p.compareForRun(ctx, opts)
 	if err != nil {
 		return "", err
 	}
-	if image != "" {
+
+	image, err := deploy.FindPendingImage(ctx, p.cli, opts, drift)
+	switch {
+	case err != nil:
+	case slices.Contains(drift.Keys, "image") && drift.Image != image:
+		fmt.Fprintf(p.cli.Err(), "WARNING: the image of %s lacks changes in this folder: add --build.\n", drift.Service)
+	case image != "":
 		fmt.Fprintln(p.cli.Err(), "Using the image of the last build or pull, which is not deployed yet.")
 	}
+	return image, err
+}
 
-	p.warnOfDrift(ctx, opts.Services, image, "The command runs without these changes. ")
-	return image, nil
+// compareForRun refuses a command whose files differ from the deployed settings that it would get or reach: one that is
+// meant for a test database must not run against production's. It returns the difference of the command's service.
+func (p *project) compareForRun(ctx context.Context, opts deploy.Options) (own deploy.Drift, err error) {
+	own.Service, opts.KeepsDependencies = opts.Services[0], false
+	if !p.hasFolder() {
+		return own, errors.New("the command did not run: a file from standard input cannot be compared with what is " +
+			"deployed. Name a file with -f")
+	}
+
+	useDeployed := fmt.Sprintf("To use the deployed settings, run from another folder, with -p %s.", p.name)
+	drifts, err := deploy.FindDrift(ctx, p.cli, opts)
+	if err != nil {
+		return own, fmt.Errorf("%w\nThe command did not run, since your files could not be compared with the stack.\n%s",
+			err, useDeployed)
+	}
+
+	var others []deploy.Drift
+	for _, drift := range drifts {
+		if drift.Service == own.Service {
+			own = drift
+		}
+
+		isDeployedNext := opts.IsForCommand && (drift.IsNew || drift.Service == own.Service)
+		drift.Keys = slices.DeleteFunc(slices.Clone(drift.Keys), strlist.Among([]string{"image", "deploy.replicas"}))
+		if len(drift.Keys) > 0 && !isDeployedNext {
+			others = append(others, drift)
+		}
+	}
+	if len(others) == 0 {
+		return own, nil
+	}
+
+	return own, fmt.Errorf("the command did not run: it would get the deployed settings, and yours differ:\n%s\n%s\n"+
+		"-e changes a variable, --no-deps leaves dependencies out, and another name after\n"+
+		"-p makes a separate stack. To review the changes for this stack:\n  %s",
+		strings.Join(p.describeDrift(others), "\n"), useDeployed, p.spellUp(ctx, "--dry-run", opts.Services))
 }
 
 // startDependencies starts the stopped services that the named one depends on.
