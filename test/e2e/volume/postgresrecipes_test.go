@@ -41,6 +41,7 @@ var asCompose = strings.NewReplacer(
 	"shoal deploy --allow data", "docker-compose up -d --wait",
 	"shoal deploy", "docker-compose up -d --wait",
 	"shoal compose start", "docker-compose start --wait",
+	"shoal service run shop_db", "docker-compose run --rm db",
 	"shoal compose", "docker-compose",
 )
 
@@ -316,7 +317,7 @@ func (r *recipeLab) goBackToCheckpoint() {
 
 // checkRefusals tries restores that must leave the database as it is, and a start without the database's files.
 func (r *recipeLab) checkRefusals() {
-	const restore = "shoal compose run --rm db pitr restore "
+	const restore = "shoal service run shop_db pitr restore "
 	rows := r.query(listRows)
 	r.wantFailure(restore+"latest", "stop it first")
 	r.wantFailure("shoal compose exec -T db flock /archive/base pitr prepare", "another 'pitr prepare' is running")
@@ -328,7 +329,7 @@ func (r *recipeLab) checkRefusals() {
 	r.wantFailure(restore+"yesterday", "no base backup from before")
 	r.wantFailure(restore+"teatime", "invalid date")
 	r.wantFailure(restore+"''", "usage")
-	r.wantFailure("shoal compose run --rm db env PGDATA=/tmp/empty pitr serve", "an archive, but no database")
+	r.wantFailure("shoal service run shop_db env PGDATA=/tmp/empty pitr serve", "an archive, but no database")
 
 	r.run("shoal compose start")
 	r.wantRows(rows)
@@ -384,7 +385,7 @@ func (r *recipeLab) checkPruning() {
 	r.inDatabase("rm /archive/wal/" + file + ".gz")
 
 	r.run("shoal compose stop")
-	r.wantFailure("shoal compose run --rm db pitr restore latest", "missing or damaged")
+	r.wantFailure("shoal service run shop_db pitr restore latest", "missing or damaged")
 	r.run("shoal compose start")
 
 	r.backUp()
