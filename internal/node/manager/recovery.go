@@ -203,7 +203,8 @@ func (m *Manager) acceptRewind(ctx context.Context, epoch, version uint64) {
 
 	isRewound := false
 	_, err := m.store.Update(ctx, func(tx *store.Tx) error {
-		if isRewound = tx.Swarm().Epoch == epoch && tx.Index() < version; !isRewound {
+		isRewound = tx.Swarm().Epoch == epoch && tx.Index() < version
+		if !isRewound {
 			return nil
 		}
 		return beginEpoch(tx, m.cfg.NodeID)
