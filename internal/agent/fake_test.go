@@ -307,6 +307,7 @@ func (e *fakeEngine) Inspect(ctx context.Context, name string) (*container.Inspe
 	return &container.InspectResponse{
 		ID:         c.id,
 		Name:       "/" + c.spec.Name,
+		Image:      c.spec.Config.Image,
 		State:      &s,
 		Config:     c.spec.Config,
 		HostConfig: c.spec.HostConfig,

@@ -31,52 +31,48 @@ func (r *runner) followsSleep() bool {
 	return t.Resumes && t.Files.Failures == 0
 }
 
-// findSleptContainer returns the container that the task resumes, or nil if there is none on this node.
-func (r *runner) findSleptContainer(ctx context.Context) (*container.InspectResponse, error) {
-	if !r.currentTask().Resumes {
+// findPreviousContainer returns the container whose files the task starts with, or nil if this node has none.
+func (r *runner) findPreviousContainer(ctx context.Context) (*container.InspectResponse, error) {
+	if r.currentTask().Files.From == "" {
 		return nil, nil
 	}
 
-	slept, err := r.inspectByName(ctx, r.filesSource())
+	previous, err := r.inspectByName(ctx, r.filesSource())
 	if errdefs.IsNotFound(err) {
 		return nil, nil
 	}
-	return slept, err
+	return previous, err
 }
 
-// chooseImage returns the name of the image for the task's container. After a sleep that is the image of slept, even if
-// its tag has moved, because files only fit the image that they were written on.
-func (r *runner) chooseImage(taskCtx context.Context, slept *container.InspectResponse) (string, error) {
+// chooseImage returns the name of the image for the task's container. That is the image of previous, which may be nil,
+// even if its tag has moved: files only fit the image that they were written on, and a crash must release no new code.
+func (r *runner) chooseImage(taskCtx context.Context, previous *container.InspectResponse) (string, error) {
 	t := r.currentTask()
-	if slept == nil {
+	if previous == nil {
 		return r.ensureImage(taskCtx, t)
 	}
 
 	ctx, cancel := context.WithTimeout(taskCtx, inspectTimeout)
 	defer cancel()
 
-	for _, name := range []string{slept.Config.Image, slept.Image} {
-		if img, err := r.agent.cfg.Engine.InspectImage(ctx, name, nil); err == nil && img.ID == slept.Image {
+	for _, name := range []string{previous.Config.Image, previous.Image} {
+		if img, err := r.agent.cfg.Engine.InspectImage(ctx, name, nil); err == nil && img.ID == previous.Image {
 			return name, nil
 		}
 	}
 	return r.ensureImage(taskCtx, t)
 }
 
-// inheritAnonymousVolumes makes spec mount the anonymous volumes of slept, which may be nil, in place of new ones. As
-// with --volumes-from, they are removed with the last container that has them.
+// inheritAnonymousVolumes makes spec mount the anonymous volumes of slept in place of new ones. As with
+// --volumes-from, they are removed with the last container that has them.
 func inheritAnonymousVolumes(spec *engine.Spec, slept *container.InspectResponse) {
-	if slept == nil {
-		return
-	}
-
 	isAnonymous := func(m mount.Mount) bool { return m.Type == mount.TypeVolume && m.Source == "" }
 	spec.HostConfig.Mounts = slices.DeleteFunc(slices.Clone(spec.HostConfig.Mounts), isAnonymous)
 	spec.HostConfig.VolumesFrom = []string{slept.ID}
 }
 
 // takeOverFiles moves the files of the slot's previous container into the task's, which is about to start. The
-// container stays fresh if the files are on another node, were pruned, or belong to an earlier image of the same tag.
+// container stays fresh if the files are on another node, were pruned, or belong to an image that is gone.
 func (r *runner) takeOverFiles(ctx context.Context) error {
 	if r.currentTask().Files.From == "" {
 		return nil

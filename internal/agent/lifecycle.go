@@ -134,12 +134,12 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 	addNetworks(t, &spec, r.agent.currentOverlays())
 	fitToClient(t, &spec)
 
-	slept, err := r.findSleptContainer(taskCtx)
+	previous, err := r.findPreviousContainer(taskCtx)
 	if err != nil {
 		return err
 	}
 
-	spec.Config.Image, err = r.chooseImage(taskCtx, slept)
+	spec.Config.Image, err = r.chooseImage(taskCtx, previous)
 	if err != nil {
 		return imageError{err}
 	}
@@ -159,7 +159,9 @@ func (r *runner) prepareAndStart(ctx, taskCtx context.Context) error {
 		return err
 	}
 
-	inheritAnonymousVolumes(&spec, slept)
+	if t.Resumes && previous != nil {
+		inheritAnonymousVolumes(&spec, previous)
+	}
 	return r.createAndStart(ctx, taskCtx, spec)
 }
 

@@ -86,3 +86,23 @@ func TestQueuedPullIsNotASilentRegistry(t *testing.T) {
 		}
 	})
 }
+
+func TestATaskWithEarlierFilesKeepsTheirImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.startAgent()
+		f.createTasks(newTask("a", 0))
+		f.waitForState("a", swarm.TaskStateRunning)
+		f.setDesired("a", swarm.TaskStateShutdown)
+		f.waitForState("a", swarm.TaskStateShutdown)
+		pulls := f.eng.count("Pull")
+
+		next := newTask("b", 0)
+		next.Files.From = "a"
+		f.createTasks(next)
+		f.waitForState("b", swarm.TaskStateRunning)
+		if got := f.eng.count("Pull") - pulls; got > 0 {
+			t.Errorf("got %d pulls of the tag, want the image of the earlier container", got)
+		}
+	})
+}
