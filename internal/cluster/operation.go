@@ -75,6 +75,8 @@ type OperationStep struct {
 	Replicas uint64 `json:",omitempty"`
 	// KeptFor is the value of the label shoal.kept for a secret that is kept.
 	KeptFor string `json:",omitempty"`
+	// KeepsImages means that the next deploy of a removed stack gives each tag the image that it has now.
+	KeepsImages bool `json:",omitempty"`
 }
 
 // Steps returns the steps of all stages, in order.

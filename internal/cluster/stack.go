@@ -48,6 +48,10 @@ type Stack struct {
 	// RemovedSpecs has the specs with which removed services have last run, where the revision that has served has
 	// others. It is emptied when the next revision goes live.
 	RemovedSpecs map[string]swarm.ServiceSpec `json:",omitempty"`
+	// RemovedImages has the images of removed services, by service, until the service is part of a live revision again.
+	RemovedImages map[string]TagImage `json:",omitempty"`
+	// KeepsImages is set from `compose down` until the next deploy. RemovedImages then outlasts the stack's revisions.
+	KeepsImages bool `json:",omitempty"`
 	// KeptHistory is set from `compose down` until the next deploy. Meanwhile the stack counts as removed.
 	KeptHistory *KeptHistory `json:",omitempty"`
 	// WithoutRestart names, in order, the services to which their last deploy gave no restart policy. Their specs have
@@ -57,6 +61,13 @@ type Stack struct {
 	Project Project `json:",omitzero"`
 	// ShownLimitations is a hash of the limitations that a deploy has shown last, which the next need not repeat.
 	ShownLimitations string `json:",omitempty"`
+}
+
+// TagImage is the image that a tag means for a service of a stack.
+type TagImage struct {
+	Tag, Image string
+	// Since is when the stack took the image, in swarm time.
+	Since time.Time
 }
 
 // KeptHistory holds the fields of a removed [Stack] that its checkpoints need to go back with their code.
@@ -127,7 +138,7 @@ func (s *Stack) KeepsRestrictions() bool { return len(s.SavedRestrictions) > 0 }
 // OutlastsRevisions reports whether the record must stay when the stack is removed.
 func (s *Stack) OutlastsRevisions() bool {
 	return len(s.SavedRestrictions)+len(s.LoopbackPorts)+len(s.Former)+len(s.Project.Mounted) > 0 ||
-		s.KeptHistory != nil
+		s.KeptHistory != nil || (s.KeepsImages && len(s.RemovedImages) > 0)
 }
 
 func (*Stack) Kind() Kind                      { return KindStack }

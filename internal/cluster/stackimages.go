@@ -19,6 +19,10 @@ func StackRepository(stack string) string {
 	return SwarmImageHost + "/" + owner + "/"
 }
 
+// LocalRepository returns how the names begin under which the swarm keeps a manager's own tags for a stack. No build of
+// the stack has such a name.
+func LocalRepository(stack string) string { return StackRepository(stack) + "local/" }
+
 // StackImageName returns the repository of a stack's images with this name, such as swarm.alt/shop/web.
 func StackImageName(stack, name string) string { return StackRepository(stack) + pathComponent(name) }
 

@@ -12,6 +12,7 @@ import (
 
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/engine"
 )
 
 // localImage is an image of the called manager that a spec names, and that no registry has under that name.
@@ -36,13 +37,8 @@ func (m *Manager) findLocalImages(ctx context.Context, spec *swarm.ServiceSpec) 
 	}
 
 	for ref := range cluster.ImageRefs(&spec.TaskTemplate) {
-		if !ok || !mayBeLocal(snap, ref) {
-			continue
-		}
-
-		// Without an answer, nodes look for the image as they would for any other.
-		stored, err := m.findImageOn(ctx, node, ref)
-		if err != nil || !cluster.IsSwarmImage(ref) && slices.Contains(stored.Repositories, withoutPort(ref)) {
+		stored := m.FindUnpulledImage(ctx, ref)
+		if !ok || stored == nil {
 			continue
 		}
 
@@ -57,6 +53,22 @@ func (m *Manager) findLocalImages(ctx context.Context, spec *swarm.ServiceSpec) 
 
 	pinSwarmTag(snap, spec, found)
 	return found
+}
+
+// FindUnpulledImage returns the called manager's image of ref, if the caller may share it and it is not the registry's.
+// Otherwise, or without an answer, it returns nil, and nodes look for the image as they would for any other.
+func (m *Manager) FindUnpulledImage(ctx context.Context, ref string) *engine.StoredImage {
+	snap := m.Store.Snapshot()
+	node, ok := store.Get[*cluster.Node](snap, m.calledManager(ctx))
+	if _, isFenced := fencedPerson(ctx); isFenced || !ok || !mayBeLocal(snap, ref) {
+		return nil
+	}
+
+	stored, err := m.findImageOn(ctx, node, ref)
+	if err != nil || (!cluster.IsSwarmImage(ref) && slices.Contains(stored.Repositories, withoutPort(ref))) {
+		return nil
+	}
+	return stored
 }
 
 // mayBeLocal reports whether ref may name an image in the called manager's own engine.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
@@ -55,6 +56,8 @@ type StoredImage struct {
 	Sizes []int64
 	// Repositories lists where the image was pulled from or pushed to, without ports, as in docker.io/library/nginx.
 	Repositories []string `json:",omitempty"`
+	// TaggedAt is when the tag that was asked for got this image. It is zero if a digest was asked for.
+	TaggedAt time.Time `json:",omitzero"`
 	// Volumes has the paths of its VOLUME instructions.
 	Volumes []string `json:",omitempty"`
 	// MadeFor lists the owners who have built the image here or sent all of it, and so know its content.

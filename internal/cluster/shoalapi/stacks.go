@@ -122,6 +122,8 @@ type SubmittedService struct {
 	Login string `json:",omitempty"`
 	// Resolve pins the image to its digest, and gives a spec without platforms those of the image.
 	Resolve bool `json:",omitempty"`
+	// KeepsTag means that no pull was asked for, so a tag means the image that the stack already has for it.
+	KeepsTag bool `json:",omitempty"`
 	// HasLiveImage means that the file's image is unchanged, so Spec has that of the service, for its digest. In the mode
 	// compose, the swarm takes the live revision's image instead if the service's was changed by hand.
 	HasLiveImage bool `json:",omitempty"`
@@ -208,6 +210,8 @@ type Stack struct {
 	Sleep *StackSleep `json:",omitempty"`
 	// DataMark is the last migration that the running code needs. It is zero for a stack without migrations.
 	DataMark cluster.DataMark `json:"DataMark,omitzero"`
+	// RemovedImages has the images that removed services get again, by service.
+	RemovedImages map[string]cluster.TagImage `json:",omitempty"`
 	// Unmigrated names the volumes whose restored data is older than that. The next deploy runs the migrations again.
 	Unmigrated []string `json:",omitempty"`
 	// Reminders lists what waits for a user, such as paused Git deployments or a full disk.

@@ -369,7 +369,9 @@ func TestNewFollowerTakesTheImageOfTheOthers(t *testing.T) {
 		}
 
 		r.submit(part("a", 1, following("1")))
-		r.submit(part("a", 1, following("1")), part("b", 1, following("2")))
+		added := part("b", 1, labeled(cluster.LabelImageCheck, "1h"))
+		added.KeepsTag = true
+		r.submit(part("a", 1, following("1")), added)
 		r.want("s_a.1=1" + pin("1") + " s_b.1=1" + pin("1"))
 	})
 }

@@ -62,7 +62,7 @@ func InspectStack(
 	outcomes := history.MarkReplaced(history.ListOutcomes(snap, stack))
 	out.RollbackTarget, out.IsProtected = history.FindRollbackTarget(outcomes), stack.IsProtected
 
-	out.Project = stack.Project
+	out.Project, out.RemovedImages = stack.Project, stack.RemovedImages
 	out.Maintenance = maintenance.Inspect(snap, name)
 	out.DataMark, out.Unmigrated = rollout.NeededMark(snap, name), rollout.ListUnmigrated(snap, name)
 	out.Reminders = slices.Concat(describePauses(snap, name), describeBadDisks(snap, measured.Reports, name),

@@ -243,6 +243,10 @@ func (d draft) removeAsPlanned(ctx context.Context, ids []string) error {
 }
 
 func (d draft) makeStep(ctx context.Context, stack string, step cluster.OperationStep) error {
+	if step.Object == cluster.KindStack && step.Action != cluster.OperationStart {
+		d.setKeepsImages(stack, step.KeepsImages)
+	}
+
 	requests := New(d.Control)
 	switch {
 	case step.Action == cluster.OperationAwait, step.Object == cluster.KindVolume: // a rehearsal asks no node

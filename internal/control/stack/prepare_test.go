@@ -1,6 +1,7 @@
 package stack_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,8 @@ type mockImages struct {
 	architecture                   string
 	volumes                        []string
 	lookupErr, volumesErr, pullErr error
+	// content is that of every tag. Without it, each tag has its own.
+	content string
 	// holders have every image, and the pulls of slowNode never end.
 	holders  []string
 	slowNode string
@@ -52,7 +55,7 @@ func (m *mockImages) Distribution(_ context.Context, ref string, _ *registry.Aut
 	error,
 ) {
 	return &registry.DistributionInspect{
-		Descriptor: ocispec.Descriptor{Digest: digest.FromString(cluster.ImageName(ref))},
+		Descriptor: ocispec.Descriptor{Digest: digest.FromString(cmp.Or(m.content, cluster.ImageName(ref)))},
 		Platforms:  []ocispec.Platform{{OS: "linux", Architecture: m.architecture}},
 	}, m.lookupErr
 }

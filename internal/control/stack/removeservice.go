@@ -59,6 +59,7 @@ func (c *Controller) removeAndRecord(ctx context.Context, refs []string, isPlann
 
 		stack.Missed = listMissed(found, missed)
 		noteRemovedSpecs(tx.Snapshot, stack, services)
+		noteRemovedImages(tx.Snapshot, stack, services)
 		if !reflect.DeepEqual(stack, old) {
 			tx.Write(store.PutSpec(stack))
 		}

@@ -458,6 +458,7 @@ func (d draft) begin(
 	wasLive := stack.Rollout == nil || executor.FindSuccessor(d.State(), stack) != nil
 	inputs, lastNumber := stack.InputsInForce(), stack.Latest().Number
 	d.resumeHistory(stack)
+	stack.KeepsImages = false
 	if err := d.saveRemovedState(ctx, sub, stack); err != nil {
 		return err
 	}

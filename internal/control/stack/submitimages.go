@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"shoal.dev/shoal/internal/cluster"
+	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
 	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/stack/check"
@@ -56,7 +57,7 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 
 	var unpinned map[string]error
 	if sub.isFromFiles() {
-		unpinned = c.pinImages(ctx, sub)
+		unpinned = c.resolveTags(ctx, m, sub)
 	}
 
 	found, errs := make([]control.Lookups, len(olds)), make([]error, len(olds))
@@ -102,7 +103,6 @@ func (c *Controller) lookUpServices(ctx context.Context, m *control.Manager, sub
 			return err
 		}
 
-		sub.joinFollowers(olds)
 		sub.warnOfMovedVolumes(olds, declared)
 		sub.addSlotVolumes(declared)
 		sub.warnOfTransientVolumes(declared)
@@ -127,18 +127,15 @@ func (s *submission) checkPlatform(snap *store.Snapshot, spec *swarm.ServiceSpec
 	return nil
 }
 
-// pinImages does for a submission what Docker's client does before it sends a service, with one question for each image.
-// It returns the errors of the failed lookups, by service.
-func (c *Controller) pinImages(ctx context.Context, sub *submission) map[string]error {
-	ctx, cancel := context.WithTimeout(ctx, pinningTimeout)
-	defer cancel()
-
+// pinImages does for services what Docker's client does before it sends one, with one question for each image. It
+// returns the errors of the failed lookups, by service.
+func (c *Controller) pinImages(ctx context.Context, services []*shoalapi.SubmittedService) map[string]error {
 	type question struct{ image, login string }
 	answers := map[question]func() (*registry.DistributionInspect, error){}
 
 	var asking errgroup.Group
 	asking.SetLimit(maxLookups)
-	for _, s := range sub.Services {
+	for _, s := range services {
 		container := s.Spec.TaskTemplate.ContainerSpec
 		if named, err := reference.ParseNormalizedNamed(container.Image); err == nil {
 			container.Image = reference.FamiliarString(reference.TagNameOnly(named))
@@ -158,8 +155,7 @@ func (c *Controller) pinImages(ctx context.Context, sub *submission) map[string]
 	_ = asking.Wait() // none returns an error
 
 	errs := map[string]error{}
-	for i := range sub.Services {
-		s := &sub.Services[i]
+	for _, s := range services {
 		if !s.Resolve {
 			continue
 		}
@@ -172,27 +168,6 @@ func (c *Controller) pinImages(ctx context.Context, sub *submission) map[string]
 		}
 	}
 	return errs
-}
-
-// joinFollowers gives a new service that follows a tag the image that the tag's other followers keep. By now the tag
-// may mean one that was rolled back, or whose migration has yet to run.
-func (s *submission) joinFollowers(olds []*cluster.Service) {
-	kept := map[string]string{} // by tag
-	for i, old := range olds {
-		if spec := &s.Services[i].Spec; old != nil && cluster.FollowsTag(spec) && !cluster.HasWrittenDigest(spec) {
-			if tag, digest := cluster.SplitDigest(cluster.ImageOf(spec)); digest != "" {
-				kept[tag] = cluster.ImageOf(spec)
-			}
-		}
-	}
-
-	for i, old := range olds {
-		spec := &s.Services[i].Spec
-		tag, _ := cluster.SplitDigest(cluster.ImageOf(spec))
-		if old == nil && kept[tag] != "" && cluster.FollowsTag(spec) && !cluster.HasWrittenDigest(spec) {
-			spec.TaskTemplate.ContainerSpec.Image = kept[tag]
-		}
-	}
 }
 
 // skipRejectedImage leaves a service its image if the tag that it follows means a digest that was rolled back. Any other

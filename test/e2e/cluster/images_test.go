@@ -104,3 +104,26 @@ func TestImagesAfterARestore(t *testing.T) {
 	waitImageCopies(tl, 2, "1")
 	tl.WaitOutput(2, "saved", "exec", "app.1", "cat", "/version")
 }
+
+func TestOnlyADeployReleasesALocalTag(t *testing.T) {
+	tl := e2e.NewLab(t, 1)
+	tl.CreateSwarm(1, 1)
+
+	const file = "services: {web: {image: app, restart: always, deploy: {update_config: {monitor: 100ms}}}}"
+	f := tl.NewFolder()
+	buildVersion(tl, 1, "app", "first")
+	f.Deploy(file)
+	tl.CLI(1, "exec", "shop_web.1", "sh", "-c", "echo kept >/file")
+
+	buildVersion(tl, 1, "app", "second")
+	tl.CLI(1, "image", "prune", "--force")
+	tl.CLI(1, "compose", "-p", "shop", "restart")
+	tl.WaitOutput(1, "firstkept", "exec", "shop_web.1", "cat", "/version", "/file")
+
+	f.Deploy(file)
+	tl.WaitOutput(1, "second", "exec", "shop_web.1", "cat", "/version")
+
+	pruneAll(tl, 1)
+	tl.CLI(1, "stack", "rollback", "--wait", "shop")
+	tl.WaitOutput(1, "first", "exec", "shop_web.1", "cat", "/version")
+}

@@ -1,8 +1,6 @@
 package deploy
 
 import (
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/distribution/reference"
@@ -104,27 +102,8 @@ func (m images) chooseImage(spec *swarm.ServiceSpec, skipsRegistry bool) (asksRe
 			placement.Platforms = had.Platforms // they came with the digest; losing them would replace the tasks
 		}
 		return false, true
-	case resolve == ResolveChanged && m.opts.Compose.IsComposeMode:
-		c.Image = m.findStackImage(c.Image)
 	}
 	return resolve != ResolveNever && !skipsRegistry, false
-}
-
-// findStackImage returns the image that the stack's services have for a tag, or the tag if none has it. In Compose a
-// host has one image for each tag, so a new worker or migration never runs newer code than the server beside it.
-func (m images) findStackImage(tag string) string {
-	for _, name := range slices.Sorted(maps.Keys(m.before.Services)) {
-		spec := m.before.Services[name].Spec
-		image := cluster.ImageOf(&spec)
-		if pulled := m.pending.byService[name]; pulled.PulledAs == tag {
-			image = pulled.Image
-		}
-
-		if its, _ := cluster.SplitDigest(image); its == spellImage(tag) && m.chooseResolve(&spec) == ResolveChanged {
-			return image
-		}
-	}
-	return tag
 }
 
 // spellImage returns an image's name as Docker's API client spells it.

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/compose/convert"
@@ -25,8 +26,8 @@ import (
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 )
 
-// pendingImage is the result of `compose build` or `compose pull` for a service, or its image at `compose down`, until
-// a deploy applies it. The client stores it for one folder and swarm, so that it cannot affect a colleague's commands.
+// pendingImage is the result of `compose build` or `compose pull` for a service, until a deploy applies it. The client
+// stores it for one folder and swarm, so that it cannot affect a colleague's commands.
 type pendingImage struct {
 	// Image has a digest.
 	Image string
@@ -74,7 +75,7 @@ func readPending(cli command.Cli, opts Options, before deployed.Stack) (pendingI
 	}
 
 	for service, entry := range stored {
-		if entry.Replaces == before.Image(service) {
+		if entry.Replaces == before.LastImage(service) {
 			p.byService[service] = entry
 		}
 	}
@@ -84,13 +85,13 @@ func readPending(cli command.Cli, opts Options, before deployed.Stack) (pendingI
 // set notes a service's next image, unless that is the deployed one.
 func (p pendingImages) set(service, image, pulledAs string) {
 	delete(p.byService, service)
-	if old := p.before.Image(service); old != "" && old != image {
+	if old := p.before.LastImage(service); old != image && (old != "" || pulledAs != "") {
 		p.byService[service] = p.newEntry(service, image, pulledAs)
 	}
 }
 
 func (p pendingImages) newEntry(service, image, pulledAs string) pendingImage {
-	entry := pendingImage{Image: image, PulledAs: pulledAs, Replaces: p.before.Image(service)}
+	entry := pendingImage{Image: image, PulledAs: pulledAs, Replaces: p.before.LastImage(service)}
 	if pulledAs != "" {
 		entry.VariablesNumber = p.variablesNumber
 	}
@@ -154,30 +155,6 @@ func (p pendingImages) applyBuilds() map[string]swarm.Service {
 	return services
 }
 
-// PrepareRemoval returns a function to call once the stack's services are removed. It makes their images pending, so
-// that the next deploy from this folder does not take a tag's newer image, for which nobody has asked.
-func PrepareRemoval(ctx context.Context, cli command.Cli, opts Options) (keepImages func() error, _ error) {
-	pending, err := findPending(ctx, cli, opts)
-	if err != nil {
-		return nil, err
-	}
-
-	for name, s := range pending.before.Services {
-		entry, isPending := pending.byService[name]
-		if !isPending {
-			entry = pendingImage{Image: cluster.ImageOf(&s.Spec), PulledAs: s.Spec.Labels[convert.LabelImage]}
-		}
-
-		// A build is found again by its sources.
-		_, digest := cluster.SplitDigest(entry.Image)
-		if digest != "" && entry.PulledAs != "" && !cluster.IsSwarmImage(entry.Image) {
-			entry.Replaces = ""
-			pending.byService[name] = entry
-		}
-	}
-	return pending.write, nil
-}
-
 // findPending is [readPending] for a command that does not load the files.
 func findPending(ctx context.Context, cli command.Cli, opts Options) (pendingImages, error) {
 	opts, err := findFiles(opts)
@@ -204,7 +181,11 @@ func FindPendingImage(ctx context.Context, cli command.Cli, opts Options, drift 
 	service := pending.stack + "_" + drift.Service
 	entry, deployedName := pending.byService[service], pending.before.Services[service].Spec.Labels[convert.LabelImage]
 	name, image := cmp.Or(drift.ImageName, deployedName), entry.Image
+	runsLocalTag := strings.HasPrefix(pending.before.Image(service), cluster.LocalRepository(pending.stack))
 	switch {
+	case runsLocalTag && image == "" && slices.Contains(drift.Keys, "image"):
+		return "", fmt.Errorf("the command did not run: the present image of %s is not deployed.\n"+
+			"Deploy it first, and migrate in a pre_start hook: see 'shoal docs migrations'", name)
 	case name != deployedName && image != drift.Image:
 		return "", fmt.Errorf("the command did not run: %s has the image %s here, which is not deployed.\n"+
 			"To use that image, run 'shoal compose pull' first, or add --build", drift.Service, name)

@@ -29,7 +29,7 @@ func Pull(ctx context.Context, cli *dryrun.Cli, opts Options, ignoresFailures bo
 	if err != nil {
 		return err
 	}
-	isNew := len(p.before.Services) == 0 && len(p.pending.byService) == 0
+	isNew := len(p.before.Services)+len(p.before.State.RemovedImages)+len(p.pending.byService) == 0
 	if isNew && !slices.ContainsFunc(p.stack.Builds(), (*compose.Build).NamesRegistryImage) {
 		p.out.Printf("Nothing to pull yet: at 'shoal compose up', each node pulls what it runs.")
 		return nil
@@ -67,10 +67,10 @@ func (m images) pullService(ctx context.Context, spec *swarm.ServiceSpec) (strin
 		return m.pullBuildable(ctx, spec.Name, m.stack.Builds()[i])
 	case tag == "" || writtenDigest != "":
 		return "skipped, because the file pins its digest", nil
-	case cluster.IsSwarmImage(image) || cluster.IsSwarmImage(m.before.Image(spec.Name)):
+	case cluster.IsSwarmImage(image) || cluster.IsSwarmTag(m.before.Image(spec.Name)):
 		return "skipped, because its image is stored in the swarm", nil
-	case len(m.before.Services) == 0:
-		delete(m.pending.byService, spec.Name) // the image from before `down`
+	case len(m.before.Services)+len(m.before.State.RemovedImages) == 0:
+		delete(m.pending.byService, spec.Name)
 		return "each node pulls " + tag + " at the first 'up'", nil
 	}
 
@@ -102,7 +102,7 @@ func (m images) pullBuildable(ctx context.Context, service string, b *compose.Bu
 
 func (m images) describePulled(service, image string) string {
 	tag, digest := cluster.SplitDigest(image)
-	if m.before.Image(service) == image {
+	if m.before.LastImage(service) == image {
 		return tag + " is up to date"
 	}
 	return fmt.Sprintf("the next 'up' deploys %s@%s", tag, cluster.ShortDigest(digest))

@@ -62,7 +62,8 @@ func (m images) preferRegistryImage(ctx context.Context, b *compose.Build, remem
 
 	hash := build.HashContext(ctx, m.stack, b)
 	isPulled := pulled.Context == hash && pulled.PulledAs == b.Image
-	isKept := remembered == hash || (remembered != "" && b.PrefersPull())
+	hasPulledBefore := remembered != "" || m.before.State.RemovedImages[users[0].Name].Tag == spellImage(b.Image)
+	isKept := remembered == hash || (hasPulledBefore && b.PrefersPull())
 
 	// A policy leaves a deployed build alone, or an upgrade of Shoal would replace the tasks of an unchanged file.
 	deployedBuild, _ := m.before.Build(b.Service)

@@ -132,6 +132,7 @@ func (p Project) completeService(spec swarm.ServiceSpec, why purpose) (shoalapi.
 		Spec:         spec,
 		Login:        login,
 		Resolve:      resolve,
+		KeepsTag:     p.images().chooseResolve(&spec) == ResolveChanged,
 		HasLiveImage: isLive,
 		SingleFiles:  listSingleFiles(p.files.choices, strings.TrimPrefix(spec.Name, p.stack.Name+"_")),
 	}, err

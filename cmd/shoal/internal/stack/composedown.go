@@ -114,35 +114,12 @@ func (p *project) runDown(cmd *cobra.Command) error {
 		}
 	}
 
-	keepImages := p.prepareToKeepImages(ctx, r)
-	if err := p.operator().remove(ctx, r, true); err != nil {
-		return err
-	}
-	if err := keepImages(); err != nil {
-		fmt.Fprintln(p.cli.Err(), "WARNING: the next 'up' takes the newest image of each tag:", err)
-	}
-	return nil
+	return p.operator().remove(ctx, r, true)
 }
 
 // isLoss reports whether a finding names something that a removal deletes, and that no deploy brings back.
 func isLoss(f shoalapi.PlanFinding) bool {
 	return f.Code == check.LostRevisions || f.Code == check.AdminSettings
-}
-
-// prepareToKeepImages is [deploy.PrepareRemoval], if the data stays. Its failure must not prevent the removal.
-func (p *project) prepareToKeepImages(ctx context.Context, r shoalapi.OperationRequest) (keepImages func() error) {
-	if !p.hasFolder() || p.cli.InDryRun() || r.Removal.DeletesVolumes {
-		return func() error { return nil }
-	}
-
-	opts, err := p.deployOptions(nil)
-	if err == nil {
-		keepImages, err = deploy.PrepareRemoval(ctx, p.cli, opts)
-	}
-	if err != nil {
-		return func() error { return err }
-	}
-	return keepImages
 }
 
 // spareInactive narrows a stack's removal to the other services, if one of an inactive profile has replicas. As in

@@ -148,6 +148,9 @@ func advanceServices(ctx context.Context, d control.Draft, stack *cluster.Stack,
 		recordChangedServices(d, stack)
 		o.State, o.WasLive, o.WasTakenDown, stack.Rollout = cluster.RevisionLive, true, false, nil
 		o.Stayed, o.Working, o.Connected, stack.RemovedSpecs = nil, nil, nil, nil
+		for _, s := range d.State().StackServices(stack.ID) {
+			delete(stack.RemovedImages, s.Spec.Name)
+		}
 	default:
 		o.State = view.State()
 	}

@@ -64,9 +64,17 @@ func PutStack(tx *store.Tx, stack *cluster.Stack) {
 	if len(stack.SavedRestrictions) == 0 { // as it is after a round trip through the store
 		stack.SavedRestrictions = nil
 	}
+	if len(stack.RemovedImages) == 0 {
+		stack.RemovedImages = nil
+	}
 
 	isRemoved := len(stack.Outcomes) == 0 && !stack.IsProtected
 	if isRemoved {
+		var images map[string]cluster.TagImage
+		if stack.KeepsImages {
+			images = stack.RemovedImages
+		}
+
 		stack = &cluster.Stack{
 			ID:                stack.ID,
 			Meta:              stack.Meta,
@@ -75,6 +83,8 @@ func PutStack(tx *store.Tx, stack *cluster.Stack) {
 			SavedRestrictions: stack.SavedRestrictions,
 			Former:            stack.Former,
 			KeptHistory:       stack.KeptHistory,
+			KeepsImages:       stack.KeepsImages,
+			RemovedImages:     images,
 			Project:           keepProjectOfRemoved(tx.Snapshot, stack),
 		}
 	}

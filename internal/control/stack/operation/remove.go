@@ -66,6 +66,7 @@ func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 	}
 
 	end := newRemoval(cluster.KindStack, p.Stack, p.Stack)
+	end.KeepsImages = p.isProjectsDown()
 	if p.keepsHistory() {
 		end.Action = cluster.OperationKeep
 	}
@@ -78,10 +79,14 @@ func (p *planner) planStackRemoval() [][]cluster.OperationStep {
 // keepsHistory reports whether a stack's revisions and configs outlast its removal. Under Compose, `down` and `up` are
 // the usual way to upgrade, so that upgrade must be able to go back with its data like any other.
 func (p *planner) keepsHistory() bool {
-	options := p.request.Removal
-	isProjectsDown := options.Folder != nil && !options.IsStackRm && !options.DeletesVolumes
 	hasServed := slices.ContainsFunc(p.Revisions, func(r Revision) bool { return r.WasLive })
-	return isProjectsDown && (hasServed || p.Snap.IsDown(p.Stack)) && homes.StackHoldsData(p.Snap, p.Stack)
+	return p.isProjectsDown() && (hasServed || p.Snap.IsDown(p.Stack)) && homes.StackHoldsData(p.Snap, p.Stack)
+}
+
+// isProjectsDown reports whether the request is a `compose down` in the project's folder that leaves the data.
+func (p *planner) isProjectsDown() bool {
+	options := p.request.Removal
+	return options.Folder != nil && !options.IsStackRm && !options.DeletesVolumes
 }
 
 func newRemoval(kind cluster.Kind, name, id string) cluster.OperationStep {

@@ -66,6 +66,10 @@ func (s *Service) DescribeImage(ctx context.Context, ref string) (*engine.Stored
 		return nil, noSuchImage(ref)
 	}
 
+	if !strings.Contains(ref, "sha256:") {
+		record, _ := s.findRecord(ctx, ref) // it has just been read
+		out.TaggedAt = record.UpdatedAt
+	}
 	if identity := s.pullIdentity(ctx, root.Digest); identity != nil {
 		for _, source := range identity.Pull {
 			out.Repositories = append(out.Repositories, source.Repository)

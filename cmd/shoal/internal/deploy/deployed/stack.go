@@ -1,6 +1,7 @@
 package deployed
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -24,6 +25,11 @@ func (s Stack) Has(service string) bool { return s.Services[s.Name+"_"+service].
 
 // Image returns the image of the service with this full name, or "".
 func (s Stack) Image(service string) string { return cluster.ImageOf(new(s.Services[service].Spec)) }
+
+// LastImage is like [Stack.Image], but also returns the image that the swarm remembers for a removed service.
+func (s Stack) LastImage(service string) string {
+	return cmp.Or(s.Image(service), s.State.RemovedImages[service].Image)
+}
 
 // Build returns the image and the platforms of the service with this name in the files. It returns nothing unless the
 // image is the swarm's.
