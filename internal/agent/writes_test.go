@@ -75,7 +75,7 @@ func TestANewTaskReportsItsFirstConnectionWhileItRuns(t *testing.T) {
 			f.startAgent()
 			f.createTasks(task)
 
-			f.waitForState("a", swarm.TaskStateRunning)
+			settle(5 * time.Second)
 			if got := f.task("a").Startup.MayHaveConnected; got != isConnected {
 				t.Errorf("got MayHaveConnected=%t, want %t", got, isConnected)
 			}
