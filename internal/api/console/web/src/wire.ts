@@ -664,6 +664,7 @@ export interface OperationStep {
   Node?: string;
   Replicas?: number;
   KeptFor?: string;
+  KeepsImages?: boolean;
 }
 
 export interface Outcome {
