@@ -501,6 +501,22 @@ func TestDeployOfTheRestoredSecretKeepsTheTasks(t *testing.T) {
 	})
 }
 
+// The editor, or a clone that lacks the secret's file, submits no content.
+func TestDeployWithoutASecretsContentKeepsTheRestoredVersion(t *testing.T) {
+	withStacks(t, func(r stackRig) {
+		for _, value := range []string{"good", "rejected"} {
+			s := stackOf(part("db", 1, readingKey))
+			s.Secrets = keyOfStack(value)
+			r.submitAll(s)
+		}
+		r.rollBackStack()
+
+		r.submit(part("db", 2, readingKey))
+		r.want("s_db.1=2")
+		r.wantKeyOfDatabase("good")
+	})
+}
+
 func TestVariableChangeRemovesWhatAFailedRevisionHasAdded(t *testing.T) {
 	withStacks(t, func(r stackRig) {
 		r.submit(part("web", 1))

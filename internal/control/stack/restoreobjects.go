@@ -106,6 +106,14 @@ type savedFile struct {
 	writtenBy *cluster.InputAuthor
 }
 
+// stack returns the name of the stack that has the file, or "".
+func (f savedFile) stack() string {
+	if f.secret != nil {
+		return f.secret.Labels[cluster.LabelStack]
+	}
+	return cmp.Or(f.config, &swarm.ConfigSpec{}).Labels[cluster.LabelStack]
+}
+
 // readFile returns a copy of a version, with its data. The result is zero if the state lacks it.
 func readFile(snap *store.Snapshot, id string) (f savedFile) {
 	if c, ok := store.Get[*cluster.Config](snap, id); ok {

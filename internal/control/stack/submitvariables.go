@@ -13,6 +13,7 @@ import (
 	"shoal.dev/shoal/internal/cluster"
 	"shoal.dev/shoal/internal/cluster/shoalapi"
 	"shoal.dev/shoal/internal/cluster/store"
+	"shoal.dev/shoal/internal/control"
 	"shoal.dev/shoal/internal/control/audit"
 	"shoal.dev/shoal/internal/control/roles"
 	"shoal.dev/shoal/internal/control/stack/check"
@@ -123,19 +124,10 @@ func (d draft) findLockouts(
 // fileName identifies a secret or config, whatever its version.
 type fileName struct{ kind, name string }
 
-// findBaseVersions returns the IDs for the secrets and configs that a submission takes from the revision that it is
-// based on. Their newest versions may belong to a later revision.
+// findBaseVersions returns the IDs for the secrets and configs whose content a submission lacks. They come from the
+// revision that it is based on, or else from the stack's services. The newest versions may belong to a revision that
+// was rolled back.
 func (s *submission) findBaseVersions(snap *store.Snapshot) (map[fileName]string, error) {
-	ids := map[fileName]string{}
-	if s.BasedOn == 0 {
-		return ids, nil
-	}
-
-	config, err := history.FindRollback(snap, s.stack, s.BasedOn)
-	if err != nil {
-		return nil, err
-	}
-
 	isSubmitted := map[fileName]bool{}
 	for _, spec := range s.Secrets {
 		isSubmitted[fileName{"secret", spec.Name}] = true
@@ -144,6 +136,16 @@ func (s *submission) findBaseVersions(snap *store.Snapshot) (map[fileName]string
 		isSubmitted[fileName{"config", spec.Name}] = true
 	}
 
+	if s.BasedOn == 0 {
+		return findVersionsInUse(snap, s.stack, isSubmitted), nil
+	}
+
+	config, err := history.FindRollback(snap, s.stack, s.BasedOn)
+	if err != nil {
+		return nil, err
+	}
+
+	ids := map[fileName]string{}
 	for _, spec := range history.ReadRevision(config).Services {
 		for _, ref := range history.FileReferences(&spec) {
 			if name := (fileName{ref.Kind, ref.Name}); !isSubmitted[name] && ids[name] == "" {
@@ -152,6 +154,25 @@ func (s *submission) findBaseVersions(snap *store.Snapshot) (map[fileName]string
 		}
 	}
 	return ids, nil
+}
+
+// findVersionsInUse returns the IDs of the newest versions of a stack's own secrets and configs that its services have,
+// unless a rotation has replaced those.
+func findVersionsInUse(snap *store.Snapshot, stack string, isLeftOut map[fileName]bool) map[fileName]string {
+	ids := map[fileName]string{}
+	for _, service := range snap.StackServices(stack) {
+		for _, ref := range history.FileReferences(&service.Spec) {
+			name, used := fileName{ref.Kind, ref.Name}, control.FindVersion(snap, *ref.Id)
+			isOwn := readFile(snap, used.ID).stack() == stack
+			if isLeftOut[name] || !isOwn || ref.Latest(snap).HasRotatedOut(snap, used) {
+				continue
+			}
+			if ids[name] == "" || used.VersionNumber() > control.FindVersion(snap, ids[name]).VersionNumber() {
+				ids[name] = used.ID
+			}
+		}
+	}
+	return ids
 }
 
 // keepCurrentVariables gives a rollback the specs that the client has made with today's variables, if there are any,
