@@ -16,8 +16,9 @@ import (
 type Swarm struct {
 	swarm.Swarm
 	StateVersion uint64 `json:",omitempty"`
-	// Epoch identifies the current branch of the swarm's history. It advances with --force-new-cluster and with a
-	// restore; see [NextEpoch]. Agents reject managers with a lower epoch.
+	// Epoch identifies the current branch of the swarm's history. It advances with --force-new-cluster, with a
+	// restore, and when the only manager returns from a snapshot; see [NextEpoch]. Agents reject managers with a lower
+	// epoch.
 	Epoch uint64 `json:",omitempty"`
 	// LongestCert is the longest certificate expiry ever configured, or 0 if the setting never changed; see
 	// [Swarm.CertsExpiredAt].

@@ -10,7 +10,8 @@
 //   - A link is a mutually authenticated connection to that port. Either end can send HTTP requests over it.
 //   - Records are the objects in the swarm's store. Each manager has a replica of them.
 //   - Planners run on the leader and compute the writes that move the records towards the desired state.
-//   - An epoch begins with each restore or --force-new-cluster. Managers left in an older one are superseded.
+//   - An epoch begins with each restore or --force-new-cluster, and when the only manager returns from a snapshot.
+//     Managers left in an older one are superseded.
 //   - A node is suspended while it is locked or its files in DataRoot/swarm are damaged.
 package node
 

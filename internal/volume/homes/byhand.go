@@ -77,7 +77,7 @@ func excludesNode(snap *store.Snapshot, svc *cluster.Service, nodeID string) boo
 
 // FindNamedNode returns the only node that a service's constraints allow, if they exclude a volume's home, or nil. The
 // tasks use that node's own volume if it has one, as in Swarm. In the mode "compose" and among companions a constraint
-// always moves the data, so only `volume adopt` says that such files are meant to replace it.
+// always moves the data. There, a user must run `volume adopt` to replace it with that node's files.
 func FindNamedNode(snap *store.Snapshot, svc *cluster.Service, v *cluster.Volume) (named *cluster.Node) {
 	alwaysMoves := cluster.IsComposeMode(svc.Spec.Labels) || svc.Spec.Labels[cluster.LabelTogether] != ""
 	if alwaysMoves || !excludesNode(snap, svc, v.Home) || !MayAdopt(snap, v) || snap.Swarm().IsRestoring() {
